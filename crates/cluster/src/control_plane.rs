@@ -1,9 +1,6 @@
 //! The state that the control plane's tasks share: the metadata cache, the status, and the means to reach a broker.
 
 pub(crate) mod bootstrap_probe;
-pub(crate) mod brokers;
-pub(crate) mod cluster_session;
-pub(crate) mod credentials;
 pub(crate) mod degradation;
 pub(crate) mod describe;
 pub(crate) mod events;
@@ -12,7 +9,6 @@ pub(crate) mod health;
 pub(crate) mod health_state;
 pub(crate) mod host_denials;
 pub(crate) mod identity;
-pub(crate) mod lookup;
 pub(crate) mod lookup_queue;
 pub(crate) mod poll;
 pub(crate) mod status;

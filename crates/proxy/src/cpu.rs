@@ -28,8 +28,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 pub(crate) use self::inline::{
-    INLINE_MEMORY_BYTES, MAX_INLINE_BYTES, SharedScratch, Turns, count_inline_work, use_scratch,
-    with_inline_allowance, with_scratch,
+    MAX_INLINE_BYTES, SharedScratch, Turns, count_inline_work, use_scratch, with_inline_allowance,
+    with_scratch,
 };
 use crate::memory::budget::{Budget, Lease, NoMemory, Workspace};
 

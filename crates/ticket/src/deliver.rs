@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, put_varint};
 use sizegate_protocol::codec::{Encoder, Encoding};
-use sizegate_protocol::wire::record_batch::CODEC_BITS;
+use sizegate_protocol::vocabulary::CODEC_BITS;
 use sizegate_protocol::wire::splice::chain_bytes;
 
 use crate::chain::Chain;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, RecordParts, put_varint};
-use sizegate_protocol::wire::record_batch::CODEC_BITS;
+use sizegate_protocol::vocabulary::CODEC_BITS;
 
 use crate::open::OpenBatch;
 use crate::rewrite::{RewriteError, compress, int32, part, seal_with};

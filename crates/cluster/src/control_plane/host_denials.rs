@@ -24,7 +24,6 @@ use tokio::time::{sleep, timeout};
 use crate::client::acls::{self, DENY};
 use crate::client::call_error::CallError;
 use crate::control_plane::ControlPlane;
-use crate::handle::Cluster;
 use crate::timeouts::{LOOKUP_TIMEOUT, REQUEST_TIMEOUT};
 
 /// The interval between attempts until the first answer, for which clients may be waiting.
@@ -74,7 +73,7 @@ impl HostDenials {
         denials
     }
 
-    fn reload(&self, config: &Config) {
+    pub(crate) fn reload(&self, config: &Config) {
         self.is_ignored
             .store(config.ignores(FindingRule::AclByHost), Relaxed);
     }
@@ -86,6 +85,32 @@ impl HostDenials {
         }
         let _ = self.wanted.set(());
         !self.is_ignored.load(Relaxed)
+    }
+
+    /// Returns whether the ACLs apply to a client at this address, and no broker has listed them yet.
+    pub(crate) fn are_awaited_by(&self, address: IpAddr) -> bool {
+        self.apply_to(address.to_canonical()) && self.acls.load().is_none()
+    }
+
+    /// Waits up to [`LOOKUP_TIMEOUT`] for the first answer.
+    pub(crate) async fn first_answer(&self) {
+        let answered = self.answered.notified();
+        if self.acls.load().is_none() {
+            let _ = timeout(LOOKUP_TIMEOUT, answered).await;
+        }
+    }
+
+    /// Describes an ACL that denies this client.
+    pub(crate) fn find(&self, address: IpAddr, user: Option<&str>) -> Option<String> {
+        let address = address.to_canonical();
+        if !self.apply_to(address) {
+            return None;
+        }
+        let acls = self.acls.load_full()?;
+        let acl = acls.iter().find(|acl| acl.names(address, user))?;
+        let [principal, resource] =
+            [&acl.principal, &acl.resource].map(|text| printable(text.as_bytes()));
+        Some(format!("{principal} from {} on {resource}", acl.network))
     }
 }
 
@@ -169,48 +194,6 @@ fn by_host(response: &DescribeAclsResponse) -> Vec<HostDenial> {
     }
     denials.sort();
     denials
-}
-
-impl Cluster {
-    /// Returns a future that waits up to five seconds for the first answer about the ACLs, or `None` if the client at this
-    /// address need not wait.
-    pub fn first_host_denials(
-        &self,
-        address: IpAddr,
-    ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let denials = &self.0.control_plane.host_denials;
-        let must_wait = denials.apply_to(address.to_canonical())
-            && denials.acls.load().is_none()
-            && !self.is_degraded();
-        must_wait.then(|| {
-            let control_plane = Arc::clone(&self.0.control_plane);
-            async move {
-                let denials = &control_plane.host_denials;
-                let answered = denials.answered.notified();
-                if denials.acls.load().is_none() {
-                    let _ = timeout(LOOKUP_TIMEOUT, answered).await;
-                }
-            }
-        })
-    }
-
-    /// Describes an ACL that denies this client. `user` is `None` unless the broker knows the client by the same name.
-    pub fn host_denial(&self, address: IpAddr, user: Option<&str>) -> Option<String> {
-        let (denials, address) = (&self.0.control_plane.host_denials, address.to_canonical());
-        if !denials.apply_to(address) {
-            return None;
-        }
-        let acls = denials.acls.load_full()?;
-        let acl = acls.iter().find(|acl| acl.names(address, user))?;
-        let [principal, resource] =
-            [&acl.principal, &acl.resource].map(|text| printable(text.as_bytes()));
-        Some(format!("{principal} from {} on {resource}", acl.network))
-    }
-
-    /// Applies a reload of `ignore`.
-    pub fn reload_host_denials(&self, config: &Config) {
-        self.0.control_plane.host_denials.reload(config);
-    }
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use std::ops::ControlFlow;
 
 use super::prefix::{BatchPrefix, prefix};
 use super::{RecordError, RecordSizes, RewrittenBatch};
+use crate::vocabulary::CODEC_BITS;
 use crate::vocabulary::Codec;
-use crate::wire::record_batch::{CODEC_BITS, LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_LENGTH};
+use crate::wire::record_batch::{LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_LENGTH};
 use crate::wire::{Malformed, MalformedReason, Reader};
 
 /// The position of the CRC: after the offset and size fields, which the size does not include.

@@ -1,6 +1,7 @@
 //! The codecs of record batches and the `compression.type` of topics.
 
-use crate::wire::record_batch::CODEC_BITS;
+/// The bits of a batch's `attributes` that name the codec. Older formats use the same bits.
+pub const CODEC_BITS: i16 = 0x07;
 
 labelled! {
     /// The compression codec of a record batch, stored in bits 0–2 of its attributes.

@@ -12,12 +12,11 @@ use parking_lot::Mutex;
 use sizegate_protocol::codec::DecodeAllowance;
 use sizegate_protocol::inspect::Scratch;
 
+use crate::memory::resources::INLINE_MEMORY_BYTES;
+
 /// The most that is decoded inline for one request or response: about half a millisecond of lz4. It covers a batch of Kafka's
 /// default maximum size.
 pub(crate) const MAX_INLINE_BYTES: u64 = 1280 * 1024;
-
-/// The memory of one set of inline decoders. It holds the 2 MiB window of zstd's default level.
-pub(crate) const INLINE_MEMORY_BYTES: usize = 3 * 1024 * 1024;
 
 /// The work that a connection may start without a turn.
 const SLICE_BYTES: u64 = 256 * 1024;

@@ -2,9 +2,10 @@
 
 use sizegate_config::MemoryPlan;
 
-use crate::cpu::INLINE_MEMORY_BYTES;
-
 const MIB: usize = 1024 * 1024;
+
+/// The memory of one set of inline decoders. It holds the 2 MiB window of zstd's default level.
+pub(crate) const INLINE_MEMORY_BYTES: usize = 3 * MIB;
 
 /// By default, there is one worker with decoders of its own for this much of the limit. Workers that share decoders wait
 /// for each other, which costs up to 40% more CPU time.

@@ -5,14 +5,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use sizegate_policy::lifetime::Placement;
 use sizegate_store::TicketTopics;
 use sizegate_ticket::{OpenBatch, Verifier};
 
 use super::Shared;
 use crate::claims::{Verified, VerifyError, marked_batches};
 use crate::cpu::{CpuShare, Role};
-use crate::topics::TopicHandle;
 
 impl Shared {
     /// Returns whether a store shows, or has shown, that a topic holds tickets.
@@ -25,12 +23,6 @@ impl Shared {
                     .any(|topics| topics.contains(&namespace, topic))
             })
         })
-    }
-
-    /// Returns the destination of a topic's values by the cached settings, if its rule offloads.
-    pub(crate) fn placement(&self, topic: &TopicHandle) -> Option<Placement> {
-        let offload = topic.policy.offload.as_ref()?;
-        Some(offload.placement(&topic.name, |name| self.cluster.retention(name)))
     }
 
     /// Records a topic in which a valid ticket was found.

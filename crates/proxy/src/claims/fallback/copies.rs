@@ -10,8 +10,7 @@ use sizegate_ticket::FailureClass;
 use tokio::time::Instant;
 
 use super::{FallbackWriter, MAX_REMEMBERED_RECORDS, RecordId, retry};
-use crate::claims::ClaimTopic;
-use crate::shared::SharePauses;
+use crate::claims::{ClaimTopic, SharePauses};
 
 /// The approximate size of a copy.
 const COPY_BYTES: usize = 1024;

@@ -12,9 +12,10 @@ use sizegate_cluster::Position;
 use sizegate_protocol::wire::share_fetch::SharePartition;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use crate::claims::Pause;
 use crate::cpu::CpuShare;
 use crate::fetch::redeem::{Acquired, Codecs, Job, check_acquired};
-use crate::shared::{Pause, Shared};
+use crate::shared::Shared;
 
 /// The delay between two checks of the records.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

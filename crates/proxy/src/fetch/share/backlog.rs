@@ -11,8 +11,9 @@ use tokio::time::Instant;
 
 use super::abandoned;
 use crate::claims::ClaimTopic;
+use crate::claims::{Pause, PauseKey};
 use crate::fetch::redeem::Acquired;
-use crate::shared::{Pause, PauseKey, Shared};
+use crate::shared::Shared;
 
 /// The number of records that a connection may acquire before anything is known about their values.
 const INITIAL_WINDOW: u64 = 16;

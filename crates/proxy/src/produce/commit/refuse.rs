@@ -20,7 +20,7 @@ use crate::cpu::{with_inline_allowance, with_scratch};
 use crate::produce::evaluate::divert_obstacle;
 use crate::produce::evaluator::Evaluator;
 use crate::produce::state::{Attempt, DivertError, Measured, OffloadError};
-use crate::report::refusal_topic::format_key;
+use crate::refusal_topic::format_key;
 use crate::report::{ReceivedBatch, Report};
 use crate::topics::{Learned, TopicHandle};
 

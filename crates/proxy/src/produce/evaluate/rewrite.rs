@@ -66,7 +66,7 @@ impl Evaluator {
             let kind = RewriteKind::of(&topic.policy, violation).or_else(|| {
                 // Observe mode only estimates an offload, unless the retention may prevent it.
                 let is_in_doubt = topic.policy.would_offload(violation)
-                    && !matches!(self.shared.placement(topic), Some(Placement::Store(_)));
+                    && !matches!(topic.placement(&self.shared), Some(Placement::Store(_)));
                 is_in_doubt.then_some(RewriteKind::Offload)
             })?;
             let is_fixable = match kind {

@@ -17,7 +17,7 @@ use super::placeholder;
 use super::trailer::{Attribution, OpenRecord, push_copy};
 use crate::produce::rewrite::plan::{Job, Obstacle};
 use crate::produce::state::{DivertError, Diverted, Moved, Rewrite, ToRewrite};
-use crate::report::refusal_topic::format_key;
+use crate::refusal_topic::format_key;
 
 /// The size up to which several copies share a batch.
 const MAX_SHARED_BYTES: u64 = 256 * 1024;

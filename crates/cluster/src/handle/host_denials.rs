@@ -1,0 +1,34 @@
+//! Tells sessions whether an ACL denies their client's host.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use sizegate_config::Config;
+
+use crate::handle::Cluster;
+
+impl Cluster {
+    /// Returns a future that waits up to five seconds for the first answer about the ACLs, or `None` if the client at this
+    /// address need not wait.
+    pub fn first_host_denials(
+        &self,
+        address: IpAddr,
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let control_plane = &self.0.control_plane;
+        let must_wait = control_plane.host_denials.are_awaited_by(address) && !self.is_degraded();
+        must_wait.then(|| {
+            let control_plane = Arc::clone(control_plane);
+            async move { control_plane.host_denials.first_answer().await }
+        })
+    }
+
+    /// Describes an ACL that denies this client. `user` is `None` unless the broker knows the client by the same name.
+    pub fn host_denial(&self, address: IpAddr, user: Option<&str>) -> Option<String> {
+        self.0.control_plane.host_denials.find(address, user)
+    }
+
+    /// Applies a reload of `ignore`.
+    pub fn reload_host_denials(&self, config: &Config) {
+        self.0.control_plane.host_denials.reload(config);
+    }
+}
