@@ -8,7 +8,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, DescribeAclsResponse, MetadataRequest, TopicName};
 use sizegate_config::HostPort;
 use sizegate_net::{Connector, deadline_in, race};
-use sizegate_policy::findings::access::{AccessFacts, HostAcl};
+use sizegate_policy::findings::{ClusterFacts, HostAcl};
 use sizegate_protocol::error_code::{CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED};
 
 use crate::client::acls::{self, ANY, DENY};
@@ -25,16 +25,13 @@ const EVERY_HOST: &str = "*";
 impl Cluster {
     /// Asks each bootstrap server for its cluster id, and any broker for its ACLs. Leaves out servers that do not
     /// answer, and ACLs that sizegate's principal may not describe. Works without [`Cluster::run`].
-    pub async fn survey_access(&self) -> AccessFacts {
+    pub async fn survey_access(&self, facts: &mut ClusterFacts) {
         let servers = self.0.control_plane.bootstrap_servers(Source::ControlPlane);
         let servers = servers.iter();
         let ids = servers.map(async |server| Some((server.clone(), self.id_at(server).await?)));
         let (ids, acls) = tokio::join!(join_all(ids), self.host_acls());
-        AccessFacts {
-            cluster_ids: ids.into_iter().flatten().collect(),
-            host_acls: acls.unwrap_or_default(),
-            ..AccessFacts::default()
-        }
+        facts.cluster_ids = ids.into_iter().flatten().collect();
+        facts.host_acls = acls.unwrap_or_default();
     }
 
     /// Returns whether the broker refuses to list its ACLs to sizegate's principal.

@@ -6,41 +6,14 @@ use std::num::NonZeroU16;
 use sizegate_config::{Advertise, Config, HostPort};
 use sizegate_protocol::text::{counted, printable};
 
-use super::{ComparedValue, Comparison, Finding, FindingRule, Severity};
+use super::{ClusterFacts, ComparedValue, Comparison, Finding, FindingRule, HostAcl, Severity};
 use crate::broker_ports::BrokerPorts;
 
 /// The maximum number of ACLs that a finding lists. The rest are only counted.
 const MAX_LISTED_ACLS: usize = 10;
 
-/// Facts about the bootstrap servers and the ACLs.
-#[derive(Debug, Default)]
-pub struct AccessFacts {
-    /// The cluster id of each bootstrap server that answered.
-    pub cluster_ids: Vec<(HostPort, String)>,
-    /// The ACLs that apply to one client address.
-    pub host_acls: Vec<HostAcl>,
-    /// The error with which every broker rejects the TLS settings used for client connections.
-    pub client_connection_error: Option<String>,
-    /// Whether the clients' listener requires SASL, if it was asked and has answered.
-    pub requires_sasl: Option<bool>,
-    /// The side topics to which sizegate may not write.
-    pub unwritable: Vec<String>,
-}
-
-/// An ACL that applies to one client address.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HostAcl {
-    /// The principal that the ACL applies to.
-    pub principal: String,
-    /// The client address.
-    pub host: String,
-    /// The name of the topic, group or other resource.
-    pub resource: String,
-    /// Whether the ACL denies access instead of allowing it.
-    pub denies: bool,
-}
-
-pub(super) fn find(comparison: &Comparison<'_>, facts: &AccessFacts, found: &mut Vec<Finding>) {
+pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
+    let facts = comparison.facts;
     let has_admin_listener = !comparison.config.control_plane_servers.is_empty();
     found.extend(clusters_differ(facts, has_admin_listener));
     found.extend(match BrokerPorts::count_of(&comparison.config.listener) {
@@ -90,7 +63,7 @@ fn unreachable_brokers(comparison: &Comparison<'_>) -> Option<Finding> {
     })
 }
 
-fn clients_cannot_connect(facts: &AccessFacts, has_admin_listener: bool) -> Option<Finding> {
+fn clients_cannot_connect(facts: &ClusterFacts, has_admin_listener: bool) -> Option<Finding> {
     let error = facts.client_connection_error.as_ref()?;
     if has_admin_listener {
         return Some(Finding {
@@ -127,7 +100,7 @@ fn clients_cannot_connect(facts: &AccessFacts, has_admin_listener: bool) -> Opti
     })
 }
 
-fn clusters_differ(facts: &AccessFacts, has_admin_listener: bool) -> Option<Finding> {
+fn clusters_differ(facts: &ClusterFacts, has_admin_listener: bool) -> Option<Finding> {
     let distinct: BTreeSet<&String> = facts.cluster_ids.iter().map(|(_, id)| id).collect();
     let values = facts.cluster_ids.iter().map(|(server, id)| {
         let id = printable(id.as_bytes());
@@ -233,7 +206,7 @@ fn outside_node_ids(comparison: &Comparison<'_>) -> Option<Finding> {
     })
 }
 
-fn host_acls(facts: &AccessFacts) -> Option<Finding> {
+fn host_acls(facts: &ClusterFacts) -> Option<Finding> {
     // ACLs that differ only in their operation are listed once.
     let acls: BTreeSet<&HostAcl> = facts.host_acls.iter().collect();
     let values = acls.iter().take(MAX_LISTED_ACLS).map(|acl| {
@@ -268,7 +241,7 @@ fn host_acls(facts: &AccessFacts) -> Option<Finding> {
 }
 
 /// Finds a client certificate whose permissions every client would have.
-fn shared_certificate(config: &Config, facts: &AccessFacts) -> Option<Finding> {
+fn shared_certificate(config: &Config, facts: &ClusterFacts) -> Option<Finding> {
     let requires_sasl = facts
         .requires_sasl
         .unwrap_or_else(|| config.implies_client_logins());

@@ -9,7 +9,6 @@ use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
 
 pub use self::replicas::Replication;
-use super::access::AccessFacts;
 use super::brokers::REQUEST_OVERHEAD_BYTES;
 use super::{
     AclResource, CLEANUP_POLICY, ComparedValue, Comparison, FindingRule, Fix, MAX_MESSAGE_BYTES,
@@ -161,9 +160,9 @@ fn origins_by_side_topic<'a>(comparison: &Comparison<'a>) -> BTreeMap<String, Ve
     origins
 }
 
-pub(super) fn find(comparison: &Comparison<'_>, access: &AccessFacts, found: &mut Vec<Occurrence>) {
+pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     for (side, origins) in origins_by_side_topic(comparison) {
-        found.extend(unusable(comparison, access, &side, &origins));
+        found.extend(unusable(comparison, &side, &origins));
         found.extend(origins.iter().filter_map(|origin| compacted_origin(origin)));
         if let Some(side) = comparison.topic(&side) {
             found.extend(compacted_side_topic(comparison, side));
@@ -175,7 +174,6 @@ pub(super) fn find(comparison: &Comparison<'_>, access: &AccessFacts, found: &mu
 /// Reports a side topic that sizegate cannot write to, or that is smaller than a topic that diverts to it.
 fn unusable(
     comparison: &Comparison<'_>,
-    access: &AccessFacts,
     side: &str,
     origins: &[&TopicFacts],
 ) -> Option<Occurrence> {
@@ -202,7 +200,11 @@ fn unusable(
     let proposed_bytes = generous_bytes
         .min(max_batch_bytes(comparison))
         .max(min_bytes);
-    let is_unwritable = access.unwritable.iter().any(|topic| topic == side);
+    let is_unwritable = comparison
+        .facts
+        .unwritable
+        .iter()
+        .any(|topic| topic == side);
     let mut values = vec![ComparedValue::new("rules", "divert.topic", side, "config")];
     let (severity, problem, fix) = match comparison.topic(side) {
         _ if is_unwritable => (

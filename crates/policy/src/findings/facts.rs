@@ -2,12 +2,17 @@
 //!
 //! Invariant: a setting has at least one synonym, and the first one is in force.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
+use sizegate_config::HostPort;
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource, labelled};
+
+use super::Replication;
+use crate::lifetime::RetentionSettings;
 
 labelled! {
     /// The source of a config value (`DescribeConfigsResponse.ConfigSource`).
@@ -52,8 +57,6 @@ impl SettingSource {
         }
     }
 }
-
-use crate::lifetime::RetentionSettings;
 
 /// A config value and its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -307,6 +310,19 @@ pub struct UnreadFact {
     pub grant: Option<String>,
 }
 
+/// An ACL that applies to one client address.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostAcl {
+    /// The principal that the ACL applies to.
+    pub principal: String,
+    /// The client address.
+    pub host: String,
+    /// The name of the topic, group or other resource.
+    pub resource: String,
+    /// Whether the ACL denies access instead of allowing it.
+    pub denies: bool,
+}
+
 /// The settings read from a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterFacts {
@@ -325,7 +341,22 @@ pub struct ClusterFacts {
     /// The information that the service does not offer to anyone. Unlike `unseen`, it is not a failure.
     pub omitted: Vec<String>,
     /// The brokers that did not answer, each with the address that it advertises.
-    pub unreachable: Vec<(i32, sizegate_config::HostPort)>,
+    pub unreachable: Vec<(i32, HostPort)>,
+    /// The hidden topics among those whose names the configuration implies. Unlike `hidden`, they change only the wording of
+    /// a finding.
+    pub hidden_relatives: Vec<String>,
+    /// The replication of the side topics and their origins.
+    pub replication: HashMap<String, Replication>,
+    /// The cluster id of each bootstrap server that answered.
+    pub cluster_ids: Vec<(HostPort, String)>,
+    /// The ACLs that apply to one client address.
+    pub host_acls: Vec<HostAcl>,
+    /// The error with which every broker rejects the TLS settings used for client connections.
+    pub client_connection_error: Option<String>,
+    /// Whether the clients' listener requires SASL, if it was asked and has answered.
+    pub requires_sasl: Option<bool>,
+    /// The side topics to which sizegate may not write.
+    pub unwritable: Vec<String>,
 }
 
 impl ClusterFacts {

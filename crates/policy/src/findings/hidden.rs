@@ -23,14 +23,8 @@ impl Comparison<'_> {
         names
     }
 
-    /// Marks these topics as hidden from the login.
-    #[must_use]
-    pub fn with_hidden(self, hidden: Vec<String>) -> Self {
-        Self { hidden, ..self }
-    }
-
     pub(super) fn is_hidden(&self, topic: &str) -> bool {
-        let mut all = self.hidden.iter().chain(&self.facts.hidden);
+        let mut all = self.facts.hidden_relatives.iter().chain(&self.facts.hidden);
         all.any(|hidden| hidden == topic)
     }
 

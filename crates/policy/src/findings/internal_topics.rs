@@ -23,32 +23,31 @@ const OFFLOAD_STREAMS: &str = "To keep large values out of Kafka instead, give t
 
 /// Finds internal topics for which a limit in force, from any source, is below what the broker accepts.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
-    let mut limited: BTreeMap<(String, InternalTopicOwner), Vec<LimitedTopic<'_>>> =
-        BTreeMap::new();
+    let mut limited = BTreeMap::<_, Vec<LimitedTopic<'_>>>::new();
     for topic in &comparison.facts.topics {
         let Some(owner) = internal_topic_owner(&topic.name, topic.is_internal) else {
             continue;
         };
-        let policy = comparison.policy.for_topic(&topic.name);
-        let over = limits_below_broker(topic, &policy);
+        let over = limits_below_broker(topic, &comparison.policy.for_topic(&topic.name));
         if !over.is_empty() {
-            let origin = comparison.policy.rule_for(&topic.name);
-            let origin =
-                origin.map_or_else(|| LIMITS.to_owned(), |rule| format!("rule {}", rule.name));
+            let rule = comparison
+                .policy
+                .rule_for(&topic.name)
+                .map(|rule| &rule.name);
             limited
-                .entry((origin, owner))
+                .entry((rule, owner))
                 .or_default()
                 .push((topic, over));
         }
         for (rule, over) in client_limits_below_broker(comparison.config, topic) {
-            let origin = format!("rule {}", rule.name);
             limited
-                .entry((origin, owner))
+                .entry((Some(&rule.name), owner))
                 .or_default()
                 .push((topic, over));
         }
     }
-    for ((origin, owner), limited) in limited {
+    for ((rule_name, owner), limited) in limited {
+        let origin = rule_name.map_or_else(|| LIMITS.to_owned(), |name| format!("rule {name}"));
         let mut values = vec![ComparedValue::new(
             &origin,
             "topics",
@@ -75,9 +74,11 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             .map(|(topic, _)| topic.name.to_string())
             .collect();
         // An exemption would also stop the offloading that these topics depend on.
-        let offloading_rule = comparison.config.rules.iter().find(|rule| {
-            origin.strip_prefix("rule ") == Some(&rule.name) && offloads_by_reference(rule)
-        });
+        let offloading_rule = comparison
+            .config
+            .rules
+            .iter()
+            .find(|rule| rule_name == Some(&rule.name) && offloads_by_reference(rule));
         let offloading_rule = offloading_rule.filter(|_| owner != InternalTopicOwner::Kafka);
         let fix = match offloading_rule {
             Some(rule) => format!(

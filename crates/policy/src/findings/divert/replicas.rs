@@ -1,8 +1,6 @@
 //! Checks that a side topic is as available and as durable as its origins. A batch waits for its copies, so a side topic
 //! that is down blocks the good records too.
 
-use std::collections::HashMap;
-
 use sizegate_protocol::text::counted;
 
 use crate::findings::{Comparison, Fix, TopicFacts};
@@ -58,22 +56,13 @@ impl Comparison<'_> {
         names.dedup();
         names
     }
-
-    /// Adds the replication of [`Comparison::diverting_topics`], for the advice on side topics.
-    #[must_use]
-    pub fn with_replication(self, replication: HashMap<String, Replication>) -> Self {
-        Self {
-            replication,
-            ..self
-        }
-    }
 }
 
 /// Returns the highest settings among the origins, if any are known.
 pub(super) fn needed(comparison: &Comparison<'_>, origins: &[&TopicFacts]) -> Option<Replication> {
     let known = origins
         .iter()
-        .filter_map(|origin| comparison.replication.get(&*origin.name));
+        .filter_map(|origin| comparison.facts.replication.get(&*origin.name));
     known.copied().reduce(|first, second| Replication {
         factor: first.factor.max(second.factor),
         min_in_sync: first.min_in_sync.max(second.min_in_sync),
@@ -88,7 +77,7 @@ pub(super) fn advice(
     origins: &[&TopicFacts],
 ) -> Option<Fix> {
     let (own, needed) = (
-        comparison.replication.get(side)?,
+        comparison.facts.replication.get(side)?,
         needed(comparison, origins)?,
     );
     if own.factor < needed.factor {
