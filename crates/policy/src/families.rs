@@ -5,6 +5,7 @@
 //! member falls short, and [`opening`] checks config changes for new gaps. `records` determines what a member
 //! receives, and `shared_limits` advises on the limits of a member that is not enforced.
 
+mod fix;
 mod gaps;
 mod limits;
 pub mod opening;
@@ -13,8 +14,10 @@ mod shared_limits;
 #[cfg(test)]
 mod tests;
 
+pub use fix::GapFix;
 pub(crate) use gaps::own_limits;
-pub use gaps::{Gap, LimitOwner, decompression_gap, gaps, is_aligned};
+pub use gaps::{Gap, LimitOwner, decompression_gap, gaps, is_aligned, largest_gap};
 pub use limits::ReachableMember;
 pub use records::MemberRecords;
-pub(crate) use shared_limits::{Declaration, declared_keys, is_detected};
+pub use shared_limits::Declaration;
+pub(crate) use shared_limits::{declared_keys, is_detected};

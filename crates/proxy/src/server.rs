@@ -21,7 +21,6 @@ mod claim_upkeep;
 mod control_plane;
 mod families;
 mod family_gaps;
-mod family_view;
 mod flush;
 mod listener;
 mod live_state;
@@ -43,7 +42,6 @@ use tokio_util::task::TaskTracker;
 
 pub use self::build::{StartError, build, build_with, instance_name};
 pub use self::control_plane::track_cluster;
-pub use self::family_view::{FamilyView, FixView, GapView, MemberView};
 pub(crate) use self::listener::BoundSockets;
 pub(crate) use self::listener::Listeners;
 pub use self::readiness::Readiness;

@@ -1,7 +1,10 @@
 //! Measures how far a family member's limits fall short of what its main topic's records need.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, estimate, varint_bytes};
-use sizegate_protocol::vocabulary::{Gate, Limit, labelled};
+use sizegate_protocol::vocabulary::{
+    Gate, Limit, LimitSource, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, SEGMENT_BYTES,
+    labelled,
+};
 
 use super::MemberRecords;
 use crate::rules::{LearnedBatchLimit, Policy, TopicPolicy};
@@ -33,6 +36,8 @@ pub struct Gap {
     pub main_bytes: Option<u64>,
     /// The limit of the member or of its writer.
     pub member_bytes: u64,
+    /// The member's config that sets this limit, if the broker applies it.
+    pub topic_config: Option<&'static str>,
     /// The margin that the member needs above its main topic at this gate.
     pub headroom_bytes: u64,
     /// The amount by which the member's limit is too small, or 0 if it suffices; `None` if the main topic is unlimited.
@@ -55,6 +60,11 @@ pub fn is_aligned(records: MemberRecords, gaps: &[Gap]) -> Option<bool> {
     gaps.iter()
         .any(|gap| gap.gate == Gate::Batch)
         .then_some(true)
+}
+
+/// Returns the largest shortfall; `None` if none is known.
+pub fn largest_gap(gaps: &[Gap]) -> Option<u64> {
+    gaps.iter().filter_map(|gap| gap.missing_bytes).max()
 }
 
 /// Returns the limits of a topic's [`Policy::base_policy`] or [`Policy::member_policy`]. `learned` is its limit at the broker,
@@ -91,6 +101,7 @@ pub fn gaps(
             holder,
             main_bytes,
             member_bytes,
+            topic_config: None,
             headroom_bytes,
             missing_bytes: main_bytes.map(|main| {
                 main.saturating_add(headroom_bytes)
@@ -103,7 +114,14 @@ pub fn gaps(
         // Every topic has a batch limit, so a missing one is merely unknown.
         let is_skipped =
             limit.gate == Gate::Ratio || (limit.gate == Gate::Batch && main_bytes.is_none());
-        (!is_skipped).then(|| gap(limit.gate, LimitOwner::Member, main_bytes, limit.value))
+        (!is_skipped).then(|| Gap {
+            topic_config: match limit.source {
+                LimitSource::Topic | LimitSource::Broker => Some(MAX_MESSAGE_BYTES),
+                LimitSource::Segment => Some(SEGMENT_BYTES),
+                LimitSource::Rule | LimitSource::Family => None,
+            },
+            ..gap(limit.gate, LimitOwner::Member, main_bytes, limit.value)
+        })
     };
     let written_bytes = if policy.redeems_originals(main) {
         Some(policy.frame_bytes)
@@ -140,6 +158,7 @@ pub fn decompression_gap(
         holder: LimitOwner::Member,
         main_bytes: Some(main_bytes),
         member_bytes,
+        topic_config: Some(MAX_DECOMPRESSED_MESSAGE_BYTES),
         headroom_bytes: needed_bytes.saturating_sub(main_bytes),
         missing_bytes: Some(needed_bytes.saturating_sub(member_bytes)),
     })

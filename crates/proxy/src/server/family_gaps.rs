@@ -5,20 +5,18 @@ use std::sync::Arc;
 
 use sizegate_config::families::{Alignment, Family, Member, Membership};
 use sizegate_policy::families::{
-    Gap, LimitOwner, MemberRecords, decompression_gap, gaps, is_aligned,
+    Gap, GapFix, LimitOwner, MemberRecords, decompression_gap, gaps, is_aligned, largest_gap,
 };
 use sizegate_policy::{LearnedBatchLimit, Policy};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{
-    Codec, Gate, LimitSource, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, SEGMENT_BYTES,
-};
+use sizegate_protocol::vocabulary::Codec;
 use sizegate_telemetry::FamilyAlignment;
 
-use super::family_view::{FamilyView, FixView, GapView, MemberView};
 use crate::shared::Shared;
 
 impl Shared {
-    fn gaps(&self, policy: &Policy, main: &str, member: &str) -> Vec<Gap> {
+    /// Compares a member's limits with its main topic's, by the cached settings.
+    pub fn gaps(&self, policy: &Policy, main: &str, member: &str) -> Vec<Gap> {
         let mut gaps = gaps(policy, main, member, |topic| self.own_limit(topic));
         gaps.extend(decompression_gap(policy, main, member, |topic| {
             self.decompressed_limit(topic)
@@ -41,40 +39,6 @@ impl Shared {
         )
     }
 
-    /// Describes all families for `/api/v1/families`.
-    pub fn family_views(&self) -> Vec<FamilyView> {
-        let policy = self.policy.load();
-        let families = policy.families().all().iter();
-        let view = |family: &Family| FamilyView {
-            main: family.main.to_string(),
-            alignment: family.alignment,
-            members: family
-                .members
-                .iter()
-                .map(|member| self.member_view(&policy, family, member))
-                .collect(),
-            absent: family.absent.clone(),
-            writer_max_request_size: family.writer_max_bytes,
-        };
-        families.map(view).collect()
-    }
-
-    fn member_view(&self, policy: &Policy, family: &Family, member: &Member) -> MemberView {
-        let gaps = self.gaps(policy, &family.main, &member.topic);
-        MemberView {
-            topic: member.topic.to_string(),
-            kind: member.kind,
-            membership: member.membership,
-            aligned: is_aligned(policy.member_records(&family.main, &member.topic), &gaps),
-            gap_bytes: largest_gap(&gaps),
-            gates: gaps
-                .iter()
-                .map(|gap| GapView::new(gap, self.fix(policy, family, member, gap)))
-                .collect(),
-            warnings: self.warnings(policy, &family.main, &member.topic),
-        }
-    }
-
     /// Returns the alignment of up to `max` members for the metrics. Configured members come first, because the number
     /// of series is bounded.
     pub(super) fn family_fits(&self, max: usize) -> Vec<FamilyAlignment> {
@@ -94,7 +58,7 @@ impl Shared {
     }
 
     /// Describes the problems of a member that no higher limit solves.
-    fn warnings(&self, policy: &Policy, main: &str, member: &str) -> Vec<String> {
+    pub fn member_warnings(&self, policy: &Policy, main: &str, member: &str) -> Vec<String> {
         let mut warnings = self.compression_warnings(main, member);
         let fits = |limit| policy.fits_uncompressed(main, member, limit);
         if !warnings.is_empty() && self.own_limit(member).is_some_and(fits) {
@@ -134,54 +98,20 @@ impl Shared {
         warnings
     }
 
-    /// Returns the change that closes a gap, or `None` if there is no gap or no change is known to close it.
-    fn fix(&self, policy: &Policy, family: &Family, member: &Member, gap: &Gap) -> Option<FixView> {
-        let without_command = |text: String| FixView {
-            text,
-            command: None,
-        };
-        if let Some(text) = policy.advice_to_declare(family, member, gap) {
-            return Some(without_command(text));
-        }
-        let missing = gap.missing_bytes.filter(|missing| *missing > 0)?;
-        let (topic, needed) = (&member.topic, gap.member_bytes.saturating_add(missing));
-        if gap.holder == LimitOwner::Writer && gap.main_bytes == Some(self.frame_bytes.into()) {
-            return Some(without_command(format!(
-                "its main topic offloads, so raise max.request.size above the largest value plus the headroom in the \
-                 producer that writes {topic}, and set families.members[].writer_max_request_size to `none`"
-            )));
-        }
-        if gap.holder == LimitOwner::Writer {
-            return Some(without_command(format!(
-                "raise max.request.size to {needed} in the producer that writes {topic}, and set \
-                 families.members[].writer_max_request_size to match (or to `none` if it is known to be large enough)"
-            )));
-        }
-        let read = self
-            .cluster
-            .topic(topic)
-            .and_then(|known| known.batch_limit());
-        let own = read.filter(|(bytes, _)| gap.gate == Gate::Batch && *bytes == gap.member_bytes);
-        let key = match own {
-            Some((_, LimitSource::Segment)) => Some(SEGMENT_BYTES),
-            Some(_) => Some(MAX_MESSAGE_BYTES),
-            None => (gap.gate == Gate::Record
-                && self.decompressed_limit(topic) == Some(gap.member_bytes))
-            .then_some(MAX_DECOMPRESSED_MESSAGE_BYTES),
-        };
-        Some(match key {
-            Some(key) => {
-                let is_detected = member.membership == Membership::Detected;
-                FixView {
-                    text: format!("raise {topic}'s {key} to at least {needed}"),
-                    command: Some(self.commands.align(is_detected)),
-                }
-            }
-            None => without_command(format!(
-                "give {topic} a rule with {}: {needed}",
-                gap.gate.limit_key()
-            )),
-        })
+    /// Describes the change that closes a gap, with the command that makes it if there is one.
+    pub fn gap_advice(
+        &self,
+        policy: &Policy,
+        family: &Family,
+        member: &Member,
+        gap: &Gap,
+    ) -> Option<(String, Option<String>)> {
+        let fix = policy.gap_fix(family, member, gap)?;
+        let command = matches!(fix, GapFix::TopicConfig(..)).then(|| {
+            self.commands
+                .align(member.membership == Membership::Detected)
+        });
+        Some((fix.text(&member.topic, gap)?, command))
     }
 
     /// Lists the misaligned members with their reasons. Configured members come first, because the number of log lines
@@ -194,9 +124,11 @@ impl Shared {
             let mut reasons: Vec<String> = gaps
                 .iter()
                 .filter(|gap| gap.is_open())
-                .map(|gap| describe_gap(gap, &suffix(self.fix(&policy, family, member, gap))))
+                .map(|gap| {
+                    describe_gap(gap, &suffix(self.gap_advice(&policy, family, member, gap)))
+                })
                 .collect();
-            reasons.extend(self.warnings(&policy, &family.main, &member.topic));
+            reasons.extend(self.member_warnings(&policy, &family.main, &member.topic));
             if member.membership == Membership::Detected && gaps.iter().any(Gap::is_open) {
                 reasons = vec!["run `sizegate check --cluster` for the fix".to_owned()];
             }
@@ -219,13 +151,9 @@ fn pairs(policy: &Policy) -> impl Iterator<Item = (&Family, &Member)> {
     families.flat_map(|family| family.members.iter().map(move |member| (family, member)))
 }
 
-fn largest_gap(gaps: &[Gap]) -> Option<u64> {
-    gaps.iter().filter_map(|gap| gap.missing_bytes).max()
-}
-
 /// Formats a fix as the end of a sentence. The result is empty if there is no fix.
-fn suffix(fix: Option<FixView>) -> String {
-    let Some(FixView { text, command }) = fix else {
+fn suffix(fix: Option<(String, Option<String>)>) -> String {
+    let Some((text, command)) = fix else {
         return String::new();
     };
     let command = command.map_or_else(String::new, |command| format!(", or run `{command}`"));
@@ -240,6 +168,7 @@ fn describe_gap(gap: &Gap, fix_suffix: &str) -> String {
         member_bytes,
         headroom_bytes,
         missing_bytes,
+        ..
     } = gap;
     match (main_bytes, missing_bytes) {
         (Some(main), Some(missing)) if *holder == LimitOwner::Writer => format!(

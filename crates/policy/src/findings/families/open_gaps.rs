@@ -8,9 +8,7 @@ use sizegate_protocol::vocabulary::{
     Action, DEFAULT_MAX_REQUEST_SIZE, Gate, LIMITS, Limit, LimitSource,
 };
 
-use crate::families::{
-    Declaration, Gap, LimitOwner, MemberRecords, declared_keys, gaps, own_limits,
-};
+use crate::families::{Declaration, Gap, GapFix, MemberRecords, declared_keys, gaps, own_limits};
 use crate::findings::{
     ComparedValue, Comparison, FindingRule, Fix, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
     Occurrence, SEGMENT_BYTES, Severity, prerequisites,
@@ -27,14 +25,11 @@ pub(super) fn find(
     let all = gaps(&comparison.policy, &family.main, &member.topic, |topic| {
         comparison.learned(topic)
     });
-    let report = |gap: Gap| match (gap.holder, gap.missing_bytes) {
-        (LimitOwner::Writer, Some(missing)) => {
-            Some(writer_too_small(comparison, family, member, &gap, missing))
-        }
-        _ => too_small(comparison, family, member, &gap),
+    let report = |gap: Gap| match comparison.policy.gap_fix(family, member, &gap)? {
+        GapFix::Writer(needed) => Some(writer_too_small(comparison, family, member, &gap, needed)),
+        fix => too_small(comparison, family, member, &gap, fix),
     };
     all.into_iter()
-        .filter(Gap::is_open)
         .filter_map(report)
         .chain(decompression_too_small(comparison, family, member))
         .collect()
@@ -76,6 +71,7 @@ fn too_small(
     family: &Family,
     member: &Member,
     gap: &Gap,
+    fix: GapFix,
 ) -> Option<Occurrence> {
     let own = own_limits(
         comparison.policy.member_policy(&member.topic),
@@ -91,7 +87,7 @@ fn too_small(
     };
     // A limit that only the member has may be meant to bound the main topic.
     let is_certain = gap.main_bytes.is_some() || is_used_up(gap);
-    let is_raised_by_align = is_set_at_broker(&own)
+    let is_raised_by_align = gap.topic_config.is_some()
         && comparison
             .policy
             .member_records(&family.main, &member.topic)
@@ -114,10 +110,13 @@ fn too_small(
             shortfall(member, gap),
             consequence(comparison, family, member, gap, &own)
         ),
-        fix: match comparison.policy.declaration(family, member, gap) {
-            Some(declaration) => fix_shared(member, declaration),
-            None if gap.main_bytes.is_some() => fix_too_small(comparison, member, gap, &own),
-            None => fix_unlimited(comparison, family, member, gap),
+        fix: match fix {
+            GapFix::Declare(Declaration { entry: Some(entry), after }) => Fix::showing(DECLARE, entry, &after),
+            GapFix::Declare(Declaration { entry: None, after }) => Fix::naming("List ", &[&member.topic], &after),
+            GapFix::Rule(needed) => raise_rule(comparison, member, gap, &own, needed),
+            GapFix::TopicConfig(_, needed) => raise_topic(comparison, member, needed),
+            GapFix::MainIsUnlimited => fix_unlimited(comparison, family, member, gap),
+            GapFix::Writer(_) => return None,
         },
         also: is_raised_by_align.then(|| {
             let is_detected = member.membership == Membership::Detected;
@@ -198,38 +197,30 @@ fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> 
     limits.into_iter().find(|limit| limit.gate == gate)
 }
 
-fn is_set_at_broker(limit: &Limit) -> bool {
-    limit.gate == Gate::Batch && !matches!(limit.source, LimitSource::Rule | LimitSource::Family)
+fn raise_rule(
+    comparison: &Comparison<'_>,
+    member: &Member,
+    gap: &Gap,
+    own: &Limit,
+    needed: u64,
+) -> Fix {
+    let rule = own.name.as_deref().unwrap_or(LIMITS);
+    let further = prerequisites::raised_limit(comparison.config, rule, gap.gate, needed);
+    let is_harmless = gap.gate.is_per_record() || may_lower_to(room_bytes(gap));
+    let or_lower = if is_harmless {
+        ", or lower the main topic's limit"
+    } else {
+        ""
+    };
+    Fix::naming(
+        &format!("Set {}: {needed} for ", gap.gate.limit_key()),
+        &[&member.topic],
+        &format!(" in the configuration (\"{rule}\"){further}{or_lower}"),
+    )
 }
 
-/// Advises on a limit that the member only shares with its main topic.
-fn fix_shared(member: &Member, Declaration { entry, after }: Declaration) -> Fix {
-    match entry {
-        Some(entry) => Fix::showing(DECLARE, entry, &after),
-        None => Fix::naming("List ", &[&member.topic], &after),
-    }
-}
-
-fn fix_too_small(comparison: &Comparison<'_>, member: &Member, gap: &Gap, own: &Limit) -> Fix {
-    let needed = gap
-        .main_bytes
-        .unwrap_or(0)
-        .saturating_add(gap.headroom_bytes);
-    if !is_set_at_broker(own) {
-        let rule = own.name.as_deref().unwrap_or(LIMITS);
-        let further = prerequisites::raised_limit(comparison.config, rule, gap.gate, needed);
-        let is_harmless = gap.gate.is_per_record() || may_lower_to(room_bytes(gap));
-        let or_lower = if is_harmless {
-            ", or lower the main topic's limit"
-        } else {
-            ""
-        };
-        return Fix::naming(
-            &format!("Set {}: {needed} for ", gap.gate.limit_key()),
-            &[&member.topic],
-            &format!(" in the configuration (\"{rule}\"){further}{or_lower}"),
-        );
-    }
+/// Advises raising each config that limits the member's batches to less than `needed` bytes.
+fn raise_topic(comparison: &Comparison<'_>, member: &Member, needed: u64) -> Fix {
     let mut configs = Vec::new();
     if let Some(facts) = comparison.topic(&member.topic) {
         for (key, setting) in [
@@ -279,21 +270,20 @@ fn writer_too_small(
     family: &Family,
     member: &Member,
     gap: &Gap,
-    missing: u64,
+    needed_bytes: Option<u64>,
 ) -> Occurrence {
     let (main, topic) = (&family.main, &member.topic);
-    let is_redeemed = comparison.policy.redeems_originals(main);
-    // No limit of the main topic bounds an original value, so only the operator knows what the producer needs.
-    let (declared, needed) = match gap.member_bytes.saturating_add(missing) {
-        _ if is_redeemed => (
+    let is_redeemed = needed_bytes.is_none();
+    let (declared, needed) = match needed_bytes {
+        None => (
             "none".to_owned(),
             "the largest value plus the headroom".to_owned(),
         ),
         // A number is valid only if batches can be decoded.
-        bytes if comparison.config.decode == Decode::Never => {
+        Some(bytes) if comparison.config.decode == Decode::Never => {
             ("none".to_owned(), format!("{bytes} or more"))
         }
-        bytes => (bytes.to_string(), format!("{bytes} or more")),
+        Some(bytes) => (bytes.to_string(), format!("{bytes} or more")),
     };
     let source = if gap.member_bytes == DEFAULT_MAX_REQUEST_SIZE {
         "the Java producer's default"

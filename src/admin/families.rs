@@ -1,9 +1,11 @@
-//! The response types of `/api/v1/families`: families, members and gaps.
+//! Describes families, members and gaps for `/api/v1/families`.
 
 use serde::Serialize;
-use sizegate_config::families::{Alignment, MemberKind, Membership};
-use sizegate_policy::families::{Gap, LimitOwner};
+use sizegate_config::families::{Alignment, Family, Member, MemberKind, Membership};
+use sizegate_policy::Policy;
+use sizegate_policy::families::{Gap, LimitOwner, is_aligned, largest_gap};
 use sizegate_protocol::vocabulary::Gate;
+use sizegate_proxy::Shared;
 
 /// A topic family.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -69,17 +71,46 @@ pub struct FixView {
     pub command: Option<String>,
 }
 
-impl GapView {
-    /// Combines a gap with its fix.
-    pub(crate) fn new(gap: &Gap, fix: Option<FixView>) -> Self {
-        Self {
-            gate: gap.gate,
-            holder: gap.holder,
-            main_bytes: gap.main_bytes,
-            member_bytes: gap.member_bytes,
-            headroom_bytes: gap.headroom_bytes,
-            gap_bytes: gap.missing_bytes,
-            fix,
-        }
+impl FamilyView {
+    /// Describes all families of a running proxy.
+    pub(crate) fn all(shared: &Shared) -> Vec<Self> {
+        let policy = shared.policy.load();
+        let view = |family: &Family| Self {
+            main: family.main.to_string(),
+            alignment: family.alignment,
+            members: Vec::from_iter(
+                family
+                    .members
+                    .iter()
+                    .map(|member| member_view(shared, &policy, family, member)),
+            ),
+            absent: family.absent.clone(),
+            writer_max_request_size: family.writer_max_bytes,
+        };
+        policy.families().all().iter().map(view).collect()
+    }
+}
+
+fn member_view(shared: &Shared, policy: &Policy, family: &Family, member: &Member) -> MemberView {
+    let gaps = shared.gaps(policy, &family.main, &member.topic);
+    let view = |gap: &Gap| GapView {
+        gate: gap.gate,
+        holder: gap.holder,
+        main_bytes: gap.main_bytes,
+        member_bytes: gap.member_bytes,
+        headroom_bytes: gap.headroom_bytes,
+        gap_bytes: gap.missing_bytes,
+        fix: shared
+            .gap_advice(policy, family, member, gap)
+            .map(|(text, command)| FixView { text, command }),
+    };
+    MemberView {
+        topic: member.topic.to_string(),
+        kind: member.kind,
+        membership: member.membership,
+        aligned: is_aligned(policy.member_records(&family.main, &member.topic), &gaps),
+        gap_bytes: largest_gap(&gaps),
+        gates: gaps.iter().map(view).collect(),
+        warnings: shared.member_warnings(policy, &family.main, &member.topic),
     }
 }
