@@ -91,7 +91,7 @@ async fn explain(
             ));
         }
     };
-    let answer = move || (state.explain)(&question, &producer);
+    let answer = move || state.proxy.explain(&question);
     Ok(match run(permits, answer).await? {
         Ok(answer) => {
             let text = query.text.map(|form| {

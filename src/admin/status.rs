@@ -30,6 +30,14 @@ pub struct StatusView {
     pub memory_budget_bytes: u64,
     /// The number of times that a connection has waited for memory since startup.
     pub memory_waits: u64,
+    /// Every degraded state in which the replica still serves clients, one sentence each. `/readyz` lists them too.
+    pub notes: Vec<String>,
+    /// The notes that no other field of the API describes.
+    pub warnings: Vec<String>,
+    /// The features that are off because the control plane cannot log in; `None` if all are on.
+    pub degraded: Option<sizegate_cluster::Degradation>,
+    /// The arguments that point a command at this proxy's configuration.
+    pub command_arguments: String,
 }
 
 /// The state of the control plane, which reads topics and limits from the cluster.

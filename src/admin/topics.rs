@@ -29,6 +29,13 @@ pub struct TopicView {
     pub largest: Option<LargestSizes>,
     /// The gates at which a size was near or above the limit since startup.
     pub gates: Vec<GateCounts>,
+    /// The gates whose largest size is only a lower bound.
+    pub at_least_gates: Vec<Gate>,
+    /// The number of forwarded records that are missing from the distributions.
+    pub unmeasured_records: u64,
+    /// Whether the topic's family exempts it from the limits that it reports.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_exempt: bool,
 }
 
 /// An effective limit.

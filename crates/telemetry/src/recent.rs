@@ -85,6 +85,9 @@ pub struct RecentGroup {
     pub last_at: SystemTime,
     /// The id of the most recent refusal, for lookup in `/api/v1/refusals`.
     pub last_id: String,
+    /// Whether the topic's family exempts it from this limit. Only the admin server knows that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_exempt: bool,
 }
 
 /// The refusal counts of the last hour.
@@ -220,6 +223,7 @@ impl Group {
             first_at: self.first_at,
             last_at: self.last_at,
             last_id: self.last_id.clone(),
+            is_exempt: false,
             by_minute,
         }
     }

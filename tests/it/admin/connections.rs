@@ -2,12 +2,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 use sizegate::admin;
-use sizegate::admin::{AdminOptions, AdminState, Readiness};
+use sizegate::admin::Readiness;
 use sizegate_policy::explain::BadQuestion;
 use sizegate_test_support::clock::StoppedClock;
 use sizegate_test_support::ports::free_ports;
@@ -15,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio_util::sync::CancellationToken;
 
-use super::{HANG_TIMEOUT, Response, Server, state, view};
+use super::{Fixed, HANG_TIMEOUT, Response, Server, proxy, state, state_of, view};
 
 /// An explain request is slow if there are ten thousand rules. It must not block the admin server's thread, because that
 /// thread also accepts client connections.
@@ -23,14 +22,14 @@ use super::{HANG_TIMEOUT, Response, Server, state, view};
 async fn a_slow_explain_request_does_not_block_other_requests() {
     let (resume, wait) = std::sync::mpsc::channel();
     let wait = std::sync::Mutex::new(wait);
-    let server = Server::start(AdminState {
-        explain: Arc::new(move |_, _| {
+    let server = Server::start(state_of(Fixed {
+        explain: Box::new(move || {
             let waited = wait.lock().unwrap().recv_timeout(Duration::from_secs(60));
             waited.expect("the other request was blocked");
             Err(BadQuestion::NoTopic)
         }),
-        ..state(Readiness::default())
-    })
+        ..proxy()
+    }))
     .await;
     let body = r#"{"topic": "orders"}"#;
     let question = format!(
@@ -128,10 +127,10 @@ async fn connections_with_incomplete_requests_do_not_delay_others() {
 #[tokio::test]
 async fn peers_that_do_not_read_their_responses_delay_no_health_check() {
     let _clock = StoppedClock::stop();
-    let mut state = state(Readiness::default());
+    let mut proxy = proxy();
     // The response must exceed the socket buffers, so that sending it stalls.
-    state.config = Arc::new(|| json!("x".repeat(3 << 20)));
-    let server = Server::start(state).await;
+    proxy.config = json!("x".repeat(3 << 20));
+    let server = Server::start(state_of(proxy)).await;
     let mut stalled = Vec::new();
     for _ in 0..16 {
         let socket = TcpSocket::new_v4().unwrap();
@@ -162,7 +161,6 @@ async fn a_bind_failure_names_the_address_and_the_config_key() {
     let Err(error) = admin::serve(
         server.address,
         state(Readiness::default()),
-        AdminOptions::default(),
         CancellationToken::new(),
     )
     .await
@@ -180,18 +178,18 @@ async fn a_bind_failure_names_the_address_and_the_config_key() {
 #[tokio::test]
 async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
     let _clock = StoppedClock::stop();
-    let mut state = state(Readiness::default());
+    let mut proxy = proxy();
     let (started, mut begun) = tokio::sync::mpsc::channel(1);
     let (release, released) = std::sync::mpsc::channel::<()>();
     let released = std::sync::Mutex::new(released);
-    state.topics = Arc::new(move || {
+    proxy.topics = Box::new(move || {
         started.blocking_send(()).unwrap();
         released.lock().unwrap().recv_timeout(HANG_TIMEOUT).unwrap();
         vec![view("orders")]
     });
     // No other test can take this port after the server has released it.
     let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1)));
-    let server = Server::start_at(address, state).await;
+    let server = Server::start_at(address, state_of(proxy)).await;
     let mut stream = server.connect().await;
     stream
         .write_all(b"GET /api/v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n")

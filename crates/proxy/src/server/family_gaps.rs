@@ -51,6 +51,7 @@ impl Shared {
                 main: Arc::clone(&family.main),
                 member: Arc::clone(&member.topic),
                 is_aligned: is_aligned(policy.member_records(&family.main, &member.topic), &gaps)?,
+                is_detected: member.membership == Membership::Detected,
                 gap_bytes: largest_gap(&gaps),
             })
         };

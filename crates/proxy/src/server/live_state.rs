@@ -1,11 +1,10 @@
 //! Reports the proxy's current state to the metrics at each scrape.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use sizegate_cluster::Topic;
+use sizegate_cluster::{DegradationCause, Topic};
 use sizegate_policy::{LearnedBatchLimit, Limit, TopicPolicy};
-use sizegate_telemetry::{FamilyAlignment, LiveState};
+use sizegate_telemetry::{LiveSnapshot, LiveState};
 
 use crate::shared::Shared;
 
@@ -18,65 +17,32 @@ impl LiveState for Shared {
         self.limits_in_force(topic, self.cluster.topic(topic).as_ref())
     }
 
-    fn families(&self, max: usize) -> Vec<FamilyAlignment> {
-        self.family_fits(max)
-    }
-
-    fn is_detected(&self, member: &FamilyAlignment) -> bool {
-        let policy = self.policy.load();
-        let mut members = policy
-            .families()
-            .of_main(&member.main)
-            .into_iter()
-            .flat_map(|family| &family.members);
-        members.any(|found| {
-            found.topic == member.member
-                && found.membership == sizegate_config::families::Membership::Detected
-        })
-    }
-
-    fn is_control_plane_up(&self) -> bool {
+    fn snapshot(&self, max_members: usize) -> LiveSnapshot {
         let status = self.cluster.status();
-        status.is_up && status.missing_rights.is_none() && self.is_alive()
-    }
-
-    fn is_control_plane_disabled(&self) -> bool {
-        let cause = self
+        let outside = status
+            .nodes_outside
+            .iter()
+            .map(|id| (id.to_string(), "outside_node_ids"));
+        let own = status
+            .own_nodes
+            .iter()
+            .map(|node| (node.node_id.to_string(), "own_address"));
+        let bootstrap = self
             .cluster
-            .degradation()
-            .map(|degradation| degradation.cause);
-        cause == Some(sizegate_cluster::DegradationCause::NoLogin)
-    }
-
-    fn is_ready(&self) -> bool {
-        self.readiness().is_ready()
-    }
-
-    fn certificates(&self) -> Vec<(&'static str, u64)> {
-        self.certificates.load().to_vec()
-    }
-
-    fn limits_age(&self) -> Option<Duration> {
-        self.cluster.status().refresh_age
-    }
-
-    fn broker_port_conflicts(&self) -> Option<usize> {
-        self.advertised.port_conflicts()
-    }
-
-    fn unusable_brokers(&self) -> Vec<(i32, &'static str)> {
-        let status = self.cluster.status();
-        let outside = status.nodes_outside.iter();
-        let outside = outside.map(|node_id| (*node_id, "outside_node_ids"));
-        let own = status.own_nodes.iter();
-        outside
-            .chain(own.map(|node| (node.node_id, "own_address")))
-            .collect()
-    }
-
-    fn unusable_bootstrap(&self) -> Option<&'static str> {
-        let disagreement = self.cluster.bootstrap_disagreement();
-        disagreement.map(|_| "other_cluster")
+            .bootstrap_disagreement()
+            .map(|_| ("bootstrap".to_owned(), "other_cluster"));
+        let degradation = self.cluster.degradation();
+        LiveSnapshot {
+            families: self.family_fits(max_members),
+            is_control_plane_up: status.is_up && status.missing_rights.is_none() && self.is_alive(),
+            is_control_plane_disabled: degradation
+                .is_some_and(|off| off.cause == DegradationCause::NoLogin),
+            limits_age: status.refresh_age,
+            is_ready: self.readiness().is_ready(),
+            certificates: self.certificates.load().to_vec(),
+            unusable_brokers: outside.chain(own).chain(bootstrap).collect(),
+            broker_port_conflicts: self.advertised.port_conflicts(),
+        }
     }
 }
 

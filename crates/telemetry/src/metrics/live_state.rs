@@ -14,50 +14,30 @@ pub trait LiveState: Send + Sync {
     /// Returns the effective limits of a topic, each with its source.
     fn limits(&self, topic: &str) -> Vec<Limit>;
 
-    /// Returns the alignment of at most `max_members` family members, configured ones first.
-    fn families(&self, max_members: usize) -> Vec<FamilyAlignment>;
+    /// Returns the rest of the state, with at most `max_members` family members. The bound is needed because anyone who may
+    /// create topics can create families.
+    fn snapshot(&self, max_members: usize) -> LiveSnapshot;
+}
 
-    /// Returns whether the last attempt to read topics and limits from the cluster succeeded.
-    fn is_control_plane_up(&self) -> bool;
-
-    /// Returns whether the brokers require a login and none is configured for the control plane.
-    fn is_control_plane_disabled(&self) -> bool {
-        false
-    }
-
-    /// Returns the time since topics and limits were last read, or `None` if they never were.
-    fn limits_age(&self) -> Option<Duration>;
-
-    /// Returns whether only its name makes a topic a member of its family.
-    fn is_detected(&self, _member: &FamilyAlignment) -> bool {
-        false
-    }
-
-    /// Returns whether clients can be served as configured.
-    fn is_ready(&self) -> bool {
-        self.is_control_plane_up()
-    }
-
-    /// Returns each configuration key that names a certificate file, with the expiry of the file's first certificate in
-    /// seconds since 1970.
-    fn certificates(&self) -> Vec<(&'static str, u64)> {
-        Vec::new()
-    }
-
-    /// Returns the brokers that clients cannot be routed to, each with a reason from a fixed set.
-    fn unusable_brokers(&self) -> Vec<(i32, &'static str)> {
-        Vec::new()
-    }
-
-    /// Returns the reason, from a fixed set, for which clients are not sent to a bootstrap server.
-    fn unusable_bootstrap(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// Returns the number of brokers whose port is used by another broker, or `None` if ports are not derived from ids.
-    fn broker_port_conflicts(&self) -> Option<usize> {
-        None
-    }
+/// The state of the proxy that does not belong to one topic.
+#[derive(Debug, Default)]
+pub struct LiveSnapshot {
+    /// The alignment of the family members, configured ones first.
+    pub families: Vec<FamilyAlignment>,
+    /// Whether the last attempt to read topics and limits from the cluster succeeded.
+    pub is_control_plane_up: bool,
+    /// Whether the brokers require a login and none is configured for the control plane.
+    pub is_control_plane_disabled: bool,
+    /// The time since topics and limits were last read, or `None` if they never were.
+    pub limits_age: Option<Duration>,
+    /// Whether clients can be served as configured.
+    pub is_ready: bool,
+    /// Each configuration key that names a certificate file, with the expiry of its first certificate in seconds since 1970.
+    pub certificates: Vec<(&'static str, u64)>,
+    /// The brokers that clients cannot be routed to, by id or as `bootstrap`, each with a reason from a fixed set.
+    pub unusable_brokers: Vec<(String, &'static str)>,
+    /// The number of brokers whose port is used by another broker, or `None` if ports are not derived from ids.
+    pub broker_port_conflicts: Option<usize>,
 }
 
 /// The alignment of one family member with its main topic.
@@ -69,6 +49,8 @@ pub struct FamilyAlignment {
     pub member: Arc<str>,
     /// Whether the member's own limits accept everything that the main topic's own limits accept, plus headroom.
     pub is_aligned: bool,
+    /// Whether only its name makes the topic a member of its family.
+    pub is_detected: bool,
     /// The shortfall in bytes; `None` if the main topic has no limit.
     pub gap_bytes: Option<u64>,
 }

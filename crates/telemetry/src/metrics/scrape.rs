@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use sizegate_protocol::vocabulary::{Codec, FEW_BYTES, FEW_SECONDS, Gate, Histograms};
 
-use super::live_state::LiveState;
+use super::live_state::{FamilyAlignment, LiveSnapshot, LiveState};
 use super::process::{PROOFS, ProcessCounters};
 use super::specs;
 use crate::counters::{Counter, Snapshot};
@@ -77,8 +77,10 @@ impl Scrape {
         dropped_lines.counter(&[], crate::log::dropped_lines());
         metrics.push(dropped_lines);
         if let Some(live_state) = live_state {
-            metrics.extend(live_gauges(&*live_state, &topics));
-            metrics.extend(family_gauges(&*live_state, self.topics.max_labels()));
+            let snapshot = live_state.snapshot(self.topics.max_labels());
+            metrics.push(limit_gauges(&*live_state, &topics));
+            metrics.extend(live_gauges(&snapshot));
+            metrics.extend(family_gauges(&snapshot.families));
         }
         for metric in metrics {
             metric.write(text);
@@ -263,18 +265,7 @@ fn process(counters: &ProcessCounters) -> Vec<MetricFamily> {
     [inspection, inspection_seconds, request, proxy].into()
 }
 
-fn live_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
-    let mut unusable = MetricFamily::gauges(specs::BROKER_UNUSABLE);
-    for (node_id, reason) in live_state.unusable_brokers() {
-        unusable.gauge(&[&node_id.to_string(), reason], 1.0);
-    }
-    if let Some(reason) = live_state.unusable_bootstrap() {
-        unusable.gauge(&["bootstrap", reason], 1.0);
-    }
-    let mut conflicts = MetricFamily::gauges(specs::BROKER_PORT_CONFLICTS);
-    if let Some(brokers) = live_state.broker_port_conflicts() {
-        conflicts.gauge(&[], brokers as f64);
-    }
+fn limit_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> MetricFamily {
     let mut limits = MetricFamily::gauges(specs::LIMIT_BYTES);
     // Many topics share `_other`, so no single limit applies to it.
     for topic in topics.iter().filter(|topic| topic.label() != OTHER) {
@@ -288,43 +279,43 @@ fn live_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Vec<
             limits.gauge(labels, limit.value as f64);
         }
     }
+    limits
+}
+
+fn live_gauges(state: &LiveSnapshot) -> [MetricFamily; 7] {
+    let mut unusable = MetricFamily::gauges(specs::BROKER_UNUSABLE);
+    for (broker, reason) in &state.unusable_brokers {
+        unusable.gauge(&[broker, reason], 1.0);
+    }
+    let mut conflicts = MetricFamily::gauges(specs::BROKER_PORT_CONFLICTS);
+    if let Some(brokers) = state.broker_port_conflicts {
+        conflicts.gauge(&[], brokers as f64);
+    }
     let mut up = MetricFamily::gauges(specs::CONTROL_PLANE_UP);
-    up.gauge(&[], f64::from(live_state.is_control_plane_up()));
+    up.gauge(&[], f64::from(state.is_control_plane_up));
     let mut disabled = MetricFamily::gauges(specs::CONTROL_PLANE_DISABLED);
-    disabled.gauge(&[], f64::from(live_state.is_control_plane_disabled()));
+    disabled.gauge(&[], f64::from(state.is_control_plane_disabled));
     let mut age = MetricFamily::gauges(specs::LIMITS_AGE);
-    if let Some(since) = live_state.limits_age() {
+    if let Some(since) = state.limits_age {
         age.gauge(&[], since.as_secs_f64());
     }
     let mut ready = MetricFamily::gauges(specs::READY);
-    ready.gauge(&[], f64::from(live_state.is_ready()));
+    ready.gauge(&[], f64::from(state.is_ready));
     let mut certificates = MetricFamily::gauges(specs::CERTIFICATE_EXPIRES);
-    for (key, seconds) in live_state.certificates() {
+    for &(key, seconds) in &state.certificates {
         certificates.gauge(&[key], seconds as f64);
     }
-    [
-        limits,
-        up,
-        disabled,
-        ready,
-        age,
-        unusable,
-        conflicts,
-        certificates,
-    ]
-    .into()
+    [up, disabled, ready, age, unusable, conflicts, certificates]
 }
 
-/// Collects the alignment of at most `max_members` members. The bound is needed because anyone who may create topics
-/// can create families.
-fn family_gauges(live_state: &dyn LiveState, max_members: usize) -> [MetricFamily; 3] {
+fn family_gauges(families: &[FamilyAlignment]) -> [MetricFamily; 3] {
     let mut detected = MetricFamily::gauges(specs::FAMILY_DETECTED);
     let mut aligned = MetricFamily::gauges(specs::FAMILY_ALIGNED);
     let mut gap = MetricFamily::gauges(specs::FAMILY_GAP_BYTES);
-    for fit in live_state.families(max_members) {
+    for fit in families {
         let labels: &[&str] = &[&fit.main, &fit.member];
         aligned.gauge(labels, f64::from(u8::from(fit.is_aligned)));
-        if live_state.is_detected(&fit) {
+        if fit.is_detected {
             detected.gauge(labels, 1.0);
         }
         if let Some(bytes) = fit.gap_bytes {

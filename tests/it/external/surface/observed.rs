@@ -389,12 +389,7 @@ fn list_observations(entries: &mut Entries) {
         .build()
         .unwrap();
     let shutdown = CancellationToken::new();
-    let bound = sizegate::admin::serve(
-        ([127, 0, 0, 1], 0).into(),
-        state,
-        Default::default(),
-        shutdown.clone(),
-    );
+    let bound = sizegate::admin::serve(([127, 0, 0, 1], 0).into(), state, shutdown.clone());
     let (address, serving) = runtime.block_on(bound).unwrap();
     let server = std::thread::spawn(move || runtime.block_on(serving));
     for route in [
