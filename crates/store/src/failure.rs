@@ -8,7 +8,8 @@ use std::fmt;
 
 use object_store::Error;
 use object_store::client::{HttpError, HttpErrorKind};
-use sizegate_ticket::{FailureClass, fallback_record};
+use sizegate_telemetry::log::FailureFields;
+use sizegate_ticket::FailureClass;
 
 use crate::code::StoreCode;
 use crate::transport::{Attempt, ErrorResponse};
@@ -23,15 +24,6 @@ pub struct Failure {
     pub code: String,
     /// The details, for the log. They never contain a secret.
     pub text: String,
-    cause: Cause,
-}
-
-/// The cause of a failure, where it affects the handling.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
-    Store(StoreCode),
-    Erased,
-    Other,
 }
 
 impl fmt::Display for Failure {
@@ -49,37 +41,34 @@ impl Failure {
     /// Returns the failure for a value that `claim erase` has removed.
     pub fn erased() -> Self {
         let text = "the value was erased with `sizegate claim erase`";
-        Self {
-            cause: Cause::Erased,
-            ..Self::new(FailureClass::Missing, "Erased", text)
-        }
+        Self::new(FailureClass::Erased, "Erased", text)
     }
 
     /// Returns whether the value is missing because it was erased.
     pub fn is_erased(&self) -> bool {
-        self.cause == Cause::Erased
+        self.class == FailureClass::Erased
+    }
+
+    /// Returns whether the store has answered that the object is missing, corrupt or erased.
+    pub const fn is_loss(&self) -> bool {
+        match self.class {
+            FailureClass::Missing | FailureClass::Corrupt | FailureClass::Erased => true,
+            FailureClass::Transient | FailureClass::Config => false,
+        }
     }
 
     /// Returns the store's error code, if it is one that affects how the failure is handled.
-    pub const fn store_code(&self) -> Option<StoreCode> {
-        match self.cause {
-            Cause::Store(code) => Some(code),
-            Cause::Erased | Cause::Other => None,
-        }
+    pub fn store_code(&self) -> Option<StoreCode> {
+        StoreCode::parse(&self.code)
     }
 
-    /// Returns the name used in metric labels, log fields and `x-claim-error`: `erased`, or that of the class.
-    pub fn label(&self) -> &'static str {
-        if self.is_erased() {
-            fallback_record::ERASED
-        } else {
-            self.class.label()
+    /// Returns the fields for the log.
+    pub fn log_fields(&self) -> FailureFields<'_> {
+        FailureFields {
+            class: self.class.label(),
+            code: &self.code,
+            text: &self.text,
         }
-    }
-
-    /// Returns the class, code and text, for the log.
-    pub fn log_fields(&self) -> (&str, &str, &str) {
-        (self.label(), &self.code, &self.text)
     }
 
     /// Creates a failure that sizegate detected itself.
@@ -88,7 +77,6 @@ impl Failure {
             class,
             code: code.to_owned(),
             text: one_line(&text.to_string()),
-            cause: StoreCode::parse(code).map_or(Cause::Other, Cause::Store),
         }
     }
 

@@ -21,6 +21,7 @@ use std::time::SystemTime;
 use arc_swap::ArcSwap;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use sizegate_protocol::vocabulary::StoreOutcome;
 use sizegate_ticket::{FailureClass, ObjectKey};
 
 pub(crate) use self::download::{Download, size_mismatch};
@@ -64,13 +65,12 @@ pub enum PutOutcome {
     Renewed,
 }
 
-impl PutOutcome {
-    /// Returns the metric label.
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::Created => "created",
-            Self::There => "there",
-            Self::Renewed => "renewed",
+impl From<PutOutcome> for StoreOutcome {
+    fn from(put: PutOutcome) -> Self {
+        match put {
+            PutOutcome::Created => Self::Created,
+            PutOutcome::There => Self::There,
+            PutOutcome::Renewed => Self::Renewed,
         }
     }
 }

@@ -9,7 +9,9 @@ use sizegate_config::UnredeemedAction;
 use sizegate_policy::{ClaimRules, Policy, TicketRule};
 use sizegate_protocol::backoff::Backoff;
 use sizegate_protocol::text::rfc3339;
+use sizegate_protocol::vocabulary::{StoreOperation, StoreOutcome};
 use sizegate_store::{TicketTopics, TopicListing};
+use sizegate_telemetry::log::FailureFields;
 use sizegate_ticket::{Namespace, StoreKind, UsedKey};
 
 use crate::clock;
@@ -102,11 +104,11 @@ impl Upkeep {
             let failure = listed.err();
             let outcome = failure
                 .as_ref()
-                .map_or("ok", |failure| failure.class.label());
-            metrics.store_request("list", outcome, clock::since(started));
+                .map_or(StoreOutcome::Ok, |failure| failure.class.into());
+            metrics.store_request(StoreOperation::List, outcome, clock::since(started));
             match (&failure, is_failing) {
                 (Some(failure), false) => {
-                    let (class, code, text) = failure.log_fields();
+                    let FailureFields { class, code, text } = failure.log_fields();
                     tracing::warn!(
                         target: "sizegate::redeem",
                         store,

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join;
 use parking_lot::{Mutex, MutexGuard};
 use sizegate_protocol::backoff::{Backoff, Jitter};
+use sizegate_protocol::vocabulary::{StoreOperation, StoreOutcome};
 use sizegate_telemetry::ClaimMetrics;
 use sizegate_ticket::{FailureClass, ObjectKey, StoreKind, TicketVerifyError, attach_permit};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -217,7 +218,7 @@ impl Reader {
                 .record(&wanted.place, failure, Instant::now());
             source
                 .is_failing
-                .store(failure.is_some_and(is_of_store), Relaxed);
+                .store(failure.is_some_and(|failure| !failure.is_loss()), Relaxed);
             let failure = match fetched {
                 Ok(ReadAttempt::Intact(value)) => {
                     self.publish(wanted, &key, read, value, reservation);
@@ -228,7 +229,7 @@ impl Reader {
                 Err(failure) => failure,
             };
             drop(reservation);
-            wanted.counts.redeem_failed(failure.label());
+            wanted.counts.redeem_failed(failure.class);
             if self.end_if_erased(wanted, &key, read) {
                 return;
             }
@@ -245,7 +246,7 @@ impl Reader {
             let is_lost = match failure.class {
                 FailureClass::Corrupt => true,
                 FailureClass::Missing if wanted.unverified.is_some() => true,
-                FailureClass::Missing => {
+                FailureClass::Missing | FailureClass::Erased => {
                     let (since, misses) = missed.get_or_insert((Instant::now(), 0u32));
                     *misses = misses.saturating_add(1);
                     *misses >= 2 && read.is_past_grace(wanted.grace, *since)
@@ -326,11 +327,11 @@ impl Reader {
             Err(failure) => Err(source.explain(failure, wanted, read).await),
         };
         let outcome = match &value {
-            Ok(_) => "ok",
-            Err(failure) => failure.class.label(),
+            Ok(_) => StoreOutcome::Ok,
+            Err(failure) => failure.class.into(),
         };
         self.metrics
-            .store_request("get", outcome, started.elapsed());
+            .store_request(StoreOperation::Get, outcome, started.elapsed());
         value.map(ReadAttempt::Intact)
     }
 
@@ -347,12 +348,16 @@ impl Reader {
         let mut read = ValueRead::new(&wanted.ticket, &wanted.place);
         match read.attempt(&store).await {
             Ok(ReadAttempt::Intact(object)) => {
-                self.metrics.store_request("get", "ok", started.elapsed());
+                self.metrics.store_request(
+                    StoreOperation::Get,
+                    StoreOutcome::Ok,
+                    started.elapsed(),
+                );
                 Some(object.value)
             }
             Ok(ReadAttempt::Resized) => None,
             Err(failure) => {
-                source.is_failing.fetch_or(is_of_store(&failure), Relaxed);
+                source.is_failing.fetch_or(!failure.is_loss(), Relaxed);
                 None
             }
         }
@@ -413,19 +418,13 @@ fn within_grace(mut failure: Failure, grace: Duration) -> Failure {
     failure
 }
 
-/// Returns whether a failure may affect other objects too.
-fn is_of_store(failure: &Failure) -> bool {
-    matches!(
-        failure.class,
-        FailureClass::Transient | FailureClass::Config
-    )
-}
-
 impl Source {
     /// Checks whether an object that appears to be lost was erased, or is being looked for in the wrong store.
     async fn explain(&self, failure: Failure, wanted: &WantedValue, read: &ReadState) -> Failure {
         match failure.class {
-            FailureClass::Transient | FailureClass::Config => return failure,
+            FailureClass::Transient | FailureClass::Config | FailureClass::Erased => {
+                return failure;
+            }
             FailureClass::Corrupt => {}
             FailureClass::Missing => {
                 match self.topics.store().erased_through(&wanted.place).await {

@@ -163,7 +163,7 @@ async fn an_erased_value_needs_no_grace_period_and_can_be_stored_again() {
     };
     fixture.store.erase(&old.place, None).await.unwrap();
     let erased = fixture.values.begin(&old, true).unwrap().outcome().await;
-    assert_eq!(erased.unwrap_err().label(), "erased");
+    assert_eq!(erased.unwrap_err().class.label(), "erased");
 
     let new = written_at(
         fixture.stored(1024).await,

@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use serde::Serialize;
+use sizegate_protocol::vocabulary::{FailureClass, StoreOperation, StoreOutcome};
 
-use super::{
-    CLASSES, ClaimCounts, ClaimMetrics, Counter, MissingFallbackView, OPERATIONS, OUTCOMES,
-};
+use super::{ClaimCounts, ClaimMetrics, Counter, MissingFallbackView};
 
 /// The maximum number of held partitions, and of missing fallback topics, that are listed.
 const MAX_LISTED: usize = 100;
@@ -102,10 +101,16 @@ impl ClaimTopicView {
             log_bytes: None,
             redeemed_records: counts.redeemed_records.get(),
             redeemed_bytes: counts.redeemed_bytes.get(),
-            fallback_records: non_zero_counts(&CLASSES, &counts.fallback_records),
+            fallback_records: non_zero_counts(
+                FailureClass::ALL.iter().map(|class| class.label()),
+                &counts.fallback_records,
+            ),
             fallback_age_seconds: fell_back.map(age),
             fallback_failures: counts.fallback_failures.get(),
-            redeem_failures: non_zero_counts(&CLASSES, &counts.redeem_failures),
+            redeem_failures: non_zero_counts(
+                FailureClass::ALL.iter().map(|class| class.label()),
+                &counts.redeem_failures,
+            ),
             forged: counts.forged.get(),
             orphans: counts.orphans.get(),
         }
@@ -183,15 +188,15 @@ impl ClaimMetrics {
     }
 
     fn store_views(&self) -> Vec<StoreView> {
-        let counted = self.requests.iter().zip(&self.seconds).zip(&self.failing);
-        OPERATIONS
+        StoreOperation::ALL
             .iter()
-            .zip(counted)
-            .filter_map(|(operation, ((outcomes, seconds), failing))| {
-                let outcomes = non_zero_counts(&OUTCOMES, outcomes);
-                let (snapshot, failing) = (seconds.snapshot(), *failing.lock());
+            .zip(&self.operations)
+            .filter_map(|(operation, counts)| {
+                let labels = StoreOutcome::ALL.iter().map(|outcome| outcome.label());
+                let outcomes = non_zero_counts(labels, &counts.outcomes);
+                let (snapshot, failing) = (counts.seconds.snapshot(), *counts.failing.lock());
                 (!outcomes.is_empty()).then(|| StoreView {
-                    operation,
+                    operation: operation.label(),
                     outcomes,
                     mean_seconds: snapshot.sum / snapshot.count.max(1) as f64,
                     failing: failing.map(|failing| failing.class),
@@ -208,13 +213,12 @@ fn age(since: Instant) -> u64 {
 }
 
 /// Returns the non-zero counts by label.
-fn non_zero_counts<const N: usize>(
-    labels: &[&'static str; N],
-    counters: &[Counter; N],
+fn non_zero_counts(
+    labels: impl Iterator<Item = &'static str>,
+    counters: &[Counter],
 ) -> BTreeMap<&'static str, u64> {
-    let counts = labels.iter().zip(counters);
-    counts
-        .map(|(label, counter)| (*label, counter.get()))
+    labels
+        .zip(counters.iter().map(Counter::get))
         .filter(|(_, count)| *count > 0)
         .collect()
 }
@@ -228,13 +232,14 @@ mod tests {
     #[test]
     fn the_view_shows_held_partitions_and_store_failures_until_they_clear() {
         let metrics = ClaimMetrics::new(10);
-        let request = |outcome| metrics.store_request("get", outcome, Duration::from_millis(3));
+        let request =
+            |outcome| metrics.store_request(StoreOperation::Get, outcome, Duration::from_millis(3));
         let position = ("loans".into(), 2, 7);
         assert!(metrics.hold(position.clone()) && !metrics.hold(position.clone()));
         let hold = |code| metrics.hold_because(position.clone(), code);
         assert!(hold("NotFound") && !hold("NotFound") && hold("CompactedTopic"));
-        request("transient");
-        metrics.topic("loans").count_fallback("missing");
+        request(StoreOutcome::Transient);
+        metrics.topic("loans").count_fallback(FailureClass::Missing);
         let view = metrics.view(|_| None);
         assert_eq!((view.held[0].partition, view.held[0].offset), (2, 7));
         assert_eq!(view.store[0].failing, Some("transient"));
@@ -242,7 +247,7 @@ mod tests {
         assert!(view.topics[0].fallback_age_seconds.is_some());
         assert!(metrics.release_hold(&position));
         // A `missing` outcome means that the store responded, so it clears the failure.
-        request("missing");
+        request(StoreOutcome::Missing);
         let view = metrics.view(|_| None);
         assert!(view.held.is_empty() && view.store[0].failing.is_none());
         assert_eq!(

@@ -5,6 +5,7 @@
 use sizegate_protocol::text::first_chars;
 use tracing::{info, warn};
 
+use super::FailureFields;
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 
 /// The default of librdkafka's `receive.message.max.bytes`, the lowest such limit among common clients.
@@ -80,13 +81,12 @@ impl OffloadLog {
         }
     }
 
-    /// Logs a batch that could not be offloaded. `what` names the outcome for the batch, and the tuple describes the
-    /// failure.
+    /// Logs a batch that could not be offloaded. `what` names the outcome for the batch.
     pub fn log_failure(
         &self,
         topic: &str,
         what: &'static str,
-        (class, code, text): (&str, &str, &str),
+        FailureFields { class, code, text }: FailureFields<'_>,
     ) {
         let key = FailureKey {
             topic: first_chars(topic, MAX_KEY_CHARS).into(),

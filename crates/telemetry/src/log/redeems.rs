@@ -5,6 +5,7 @@
 use sizegate_protocol::text::first_chars;
 use tracing::{error, info, warn};
 
+use super::FailureFields;
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 
 /// The log of unredeemable tickets. The first for each topic and error code is logged immediately, and repeats are
@@ -38,7 +39,7 @@ impl RedeemLog {
     pub fn log_fallback(
         &self,
         (topic, partition, offset): Position<'_>,
-        (class, code, text): (&str, &str, &str),
+        FailureFields { class, code, text }: FailureFields<'_>,
     ) {
         if self.lost.is_first(key(topic, code), |()| ()) {
             error!(
@@ -96,7 +97,7 @@ impl RedeemLog {
     pub fn log_held(
         &self,
         (topic, partition, offset): Position<'_>,
-        (class, code, text): (&str, &str, &str),
+        FailureFields { class, code, text }: FailureFields<'_>,
     ) {
         if self.held.is_first(key(topic, code), |()| ()) {
             warn!(
@@ -115,7 +116,7 @@ impl RedeemLog {
     pub fn log_passed(
         &self,
         (topic, partition, offset): Position<'_>,
-        (class, code, text): (&str, &str, &str),
+        FailureFields { class, code, text }: FailureFields<'_>,
     ) {
         if self.passed.is_first(key(topic, code), |()| ()) {
             warn!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sizegate_ticket::{FailureClass, SigningKey, VerifiedTicket};
+use sizegate_ticket::{SigningKey, VerifiedTicket};
 
 use super::{Checks, ClaimContext, Diagnosis};
 use crate::cli::claim::audit::Audit;
@@ -100,7 +100,7 @@ async fn redeem(context: &ClaimContext<'_>, sample: &Sample, checks: &mut Checks
             Diagnosis::Fine,
             format!("{signed}, and its value was erased"),
         ),
-        Err(failure) if matches!(failure.class, FailureClass::Missing | FailureClass::Corrupt) => {
+        Err(failure) if failure.is_loss() => {
             let message = format!("{signed}, but its object is missing or corrupt: {failure}");
             let remedy = format!(
                 "Run `sizegate claim verify {}`, and check the store's lifecycle rules",

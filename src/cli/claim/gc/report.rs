@@ -35,8 +35,7 @@ impl GcReport<'_> {
             counts
         });
         let failures = self.failures.iter().map(|(key, failure)| {
-            let (class, code, text) = failure.log_fields();
-            json!({"key": key, "class": class, "code": code, "text": text})
+            json!({"key": key, "class": failure.class, "code": failure.code, "text": failure.text})
         });
         let is_left = self.is_truncated || (is_any && !args.apply);
         CommandOutput {

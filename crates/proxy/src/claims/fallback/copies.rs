@@ -54,7 +54,7 @@ impl FallbackWriter {
                      values, and they cannot be copied to the fallback topic yet: {error}"
                 );
             });
-            let (counts, class) = (topic.counts(), FailureClass::Transient.label());
+            let (counts, class) = (topic.counts(), FailureClass::Transient);
             let is_abandoned = || started.elapsed() >= COPY_TIMEOUT;
             let writes = records.iter().map(|(_, record)| retry(&producer, record, counts, class, log, is_abandoned));
             if join_all(writes).await.contains(&false) {

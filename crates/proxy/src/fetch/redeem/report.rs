@@ -39,9 +39,10 @@ pub(super) fn update_holds(
         );
         if let Some(failure) = blocked_by(shared, ticket) {
             is_blocked = true;
-            let fields @ (_, code, _) = failure.log_fields();
-            if metrics.hold_because(at.clone(), code) {
-                shared.redeem_log.log_held((&at.0, at.1, at.2), fields);
+            if metrics.hold_because(at.clone(), &failure.code) {
+                shared
+                    .redeem_log
+                    .log_held((&at.0, at.1, at.2), failure.log_fields());
             }
         } else if is_any_held && is_delivered(ticket) && metrics.release_hold(&at) {
             shared.redeem_log.log_released((&at.0, at.1, at.2));

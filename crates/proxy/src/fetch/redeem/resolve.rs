@@ -204,7 +204,9 @@ impl PendingTicket {
             Ok(value) => return Resolution::Original(value),
             Err(failure) => failure,
         };
-        if self.wanted.unverified.is_some() && failure.class == FailureClass::Missing {
+        if self.wanted.unverified.is_some()
+            && matches!(failure.class, FailureClass::Missing | FailureClass::Erased)
+        {
             return Resolution::Unverified(failure);
         }
         match self.topic.rules.on_loss(failure.class) {
@@ -255,7 +257,10 @@ pub(super) fn fallback_copy(
     };
     let topic_id = Some(id.topic_id).filter(|id| !id.is_nil());
     let added = [
-        (fallback_record::ERROR, Some(failure.label().to_owned())),
+        (
+            fallback_record::ERROR,
+            Some(failure.class.label().to_owned()),
+        ),
         (fallback_record::ERROR_MESSAGE, Some(failure.to_string())),
         (fallback_record::ORIGINAL_TOPIC, Some(id.topic.to_string())),
         (
