@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use sizegate_config::{ClientTls, Config, ServerTls, TlsOverrides};
+use sizegate_config::{Config, ServerTls};
 use sizegate_proxy::Shared;
 
 /// A digest of the files' content, so that no private key is kept here.
@@ -119,25 +119,18 @@ fn files(config: &Config) -> Vec<&Path> {
         files.extend([identity.cert_file.as_path(), identity.key_file.as_path()]);
         files.extend(client_ca_file.as_deref());
     }
-    if let Some(ClientTls {
-        ca_file, identity, ..
-    }) = &config.cluster.tls
+    for tls in config
+        .cluster
+        .tls
+        .iter()
+        .chain(config.admin_listener.tls.own())
     {
-        files.extend(ca_file.as_deref());
+        files.extend(tls.ca_file.as_deref());
         files.extend(
-            identity
+            tls.identity
                 .iter()
                 .flat_map(|own| [own.cert_file.as_path(), own.key_file.as_path()]),
         );
-    }
-    if let TlsOverrides::Enabled(tls) = &config.control_plane_tls_overrides {
-        files.extend(tls.ca_file.as_deref());
-    }
-    if let Some(tls) = &config.control_plane_tls {
-        files.extend([
-            tls.identity.cert_file.as_path(),
-            tls.identity.key_file.as_path(),
-        ]);
     }
     files
 }

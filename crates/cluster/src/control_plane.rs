@@ -68,7 +68,7 @@ impl ControlPlane {
         let topology = SharedTopology::new(config);
         Self {
             connects_like_clients: !topology.has_own_listener
-                && config.control_plane_tls.is_none()
+                && config.admin_listener.tls.identity().is_none()
                 && config.control_plane().tls == config.cluster.tls,
             topology,
             identity: Arc::default(),

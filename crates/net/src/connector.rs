@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
-use sizegate_config::{Cluster, Config, HostPort, TlsOverrides};
+use sizegate_config::{Cluster, Config, HostPort};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::deadline::{deadline_in, time_per_attempt, timed_out};
@@ -70,9 +70,8 @@ impl Connector {
     pub fn for_control_plane(config: &Config) -> Result<Self, TlsConfigError> {
         tls::check_control_plane(config)?;
         let mut connector = Self::new(&config.control_plane())?;
-        connector.has_overrides =
-            matches!(config.control_plane_tls_overrides, TlsOverrides::Enabled(_));
-        if config.control_plane_tls.is_some() || config.cluster.tls.is_none() {
+        connector.has_overrides = config.admin_listener.tls.own().is_some();
+        if config.admin_listener.tls.identity().is_some() || config.cluster.tls.is_none() {
             connector.certificate_key = "cluster.admin.tls.cert_file";
         }
         Ok(connector)

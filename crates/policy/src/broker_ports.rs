@@ -48,9 +48,11 @@ impl BrokerPorts {
     /// Returns `listener.node_ports.count`, if it is set.
     pub fn count_of(listener: &Listener) -> Option<NonZeroU16> {
         match &listener.advertise {
-            Advertise::NodePorts { node_ids, .. } if listener.derives_ports => {
-                NonZeroU16::new(u16::try_from(node_ids.len()).ok()?)
-            }
+            Advertise::NodePorts {
+                node_ids,
+                is_derived: true,
+                ..
+            } => NonZeroU16::new(u16::try_from(node_ids.len()).ok()?),
             Advertise::NodePorts { .. } | Advertise::Sni { .. } => None,
         }
     }

@@ -231,7 +231,7 @@ impl Link {
             return Ok(());
         };
         let lifetime_ms = sasl::authenticate(&mut self.connection, &credentials, deadline).await?;
-        let min_interval = match credentials.bearer {
+        let min_interval = match credentials.bearer() {
             Some(_) => MIN_TOKEN_LOGIN_INTERVAL,
             None => Duration::ZERO,
         };

@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use sizegate_config::{Bearer, Sasl, SaslMechanism};
+use sizegate_config::{Bearer, Password, Sasl, SaslMechanism};
 use sizegate_protocol::error_code::ILLEGAL_SASL_STATE;
 use tokio::time::Instant;
 
@@ -45,24 +45,17 @@ pub(crate) async fn authenticate(
     sasl: &Sasl,
     deadline: Instant,
 ) -> Result<i64, CallError> {
-    match (sasl.mechanism, &sasl.bearer) {
-        (SaslMechanism::Plain, _) => plain(connection, sasl, deadline).await,
-        (SaslMechanism::ScramSha256, _) => scram(connection, sasl, Hash::Sha256, deadline).await,
-        (SaslMechanism::ScramSha512, _) => scram(connection, sasl, Hash::Sha512, deadline).await,
-        (SaslMechanism::OAuthBearer, Some(bearer)) => {
-            oauthbearer(connection, sasl, bearer, deadline).await
-        }
-        (SaslMechanism::OAuthBearer, None) => Err(failed(
-            connection,
-            sasl,
-            "cluster.admin.sasl has no source of tokens",
-        )),
+    match sasl {
+        Sasl::Plain(user) => plain(connection, sasl, user, deadline).await,
+        Sasl::ScramSha256(user) => scram(connection, sasl, user, Hash::Sha256, deadline).await,
+        Sasl::ScramSha512(user) => scram(connection, sasl, user, Hash::Sha512, deadline).await,
+        Sasl::OAuthBearer(bearer) => oauthbearer(connection, sasl, bearer, deadline).await,
     }
 }
 
 /// Makes future tokens use the reloaded credentials.
 pub(crate) fn reload(sasl: &Sasl) {
-    if let Some(bearer) = &sasl.bearer {
+    if let Some(bearer) = sasl.bearer() {
         TokenCache::reload(&bearer.source);
     }
 }
@@ -72,7 +65,7 @@ async fn handshake(
     sasl: &Sasl,
     deadline: Instant,
 ) -> Result<(), CallError> {
-    let mechanism = sasl.mechanism.label();
+    let mechanism = sasl.mechanism().label();
     let request =
         SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
     let response = connection.call_decoded(&request, deadline).await?;
@@ -95,11 +88,12 @@ async fn handshake(
 async fn plain(
     connection: &mut Connection,
     sasl: &Sasl,
+    user: &Password,
     deadline: Instant,
 ) -> Result<i64, CallError> {
     handshake(connection, sasl, deadline).await?;
     // RFC 4616: no authorization identity, then user and password.
-    let message = format!("\0{}\0{}", sasl.username, sasl.password);
+    let message = format!("\0{}\0{}", user.username, user.password.expose());
     let (_, lifetime_ms) = send(connection, sasl, message, deadline).await?;
     Ok(lifetime_ms)
 }
@@ -135,6 +129,7 @@ async fn oauthbearer(
 async fn scram(
     connection: &mut Connection,
     sasl: &Sasl,
+    user: &Password,
     hash: Hash,
     deadline: Instant,
 ) -> Result<i64, CallError> {
@@ -142,7 +137,7 @@ async fn scram(
         failed(connection, sasl, &error.to_string())
     };
     handshake(connection, sasl, deadline).await?;
-    let client = ClientFirst::new(hash, &sasl.username, &sasl.password);
+    let client = ClientFirst::new(hash, &user.username, user.password.expose());
     let (server_first, _) = send(connection, sasl, client.message(), deadline).await?;
     let (client, message) = client
         .prove(&server_first)
@@ -192,9 +187,9 @@ fn error_text(response: &SaslAuthenticateResponse) -> Option<String> {
 }
 
 fn failed(connection: &Connection, sasl: &Sasl, message: &str) -> CallError {
-    let mechanism = sasl.mechanism.label();
-    connection.authentication_failed(match sasl.mechanism {
-        SaslMechanism::OAuthBearer => format!("{mechanism}: {message}"),
-        _ => format!("user {:?} with {mechanism}: {message}", sasl.username),
+    let mechanism = sasl.mechanism().label();
+    connection.authentication_failed(match sasl.username() {
+        Some(name) => format!("user {name:?} with {mechanism}: {message}"),
+        None => format!("{mechanism}: {message}"),
     })
 }

@@ -36,7 +36,7 @@ pub(crate) struct SharedTopology {
 impl SharedTopology {
     pub(crate) fn new(config: &Config) -> Self {
         let listener = |servers: Vec<HostPort>| Listener::new(servers, random_seed());
-        let has_own_listener = !config.control_plane_servers.is_empty();
+        let has_own_listener = !config.admin_listener.servers.is_empty();
         let clients = has_own_listener.then(|| listener(config.cluster.bootstrap_servers.clone()));
         Self {
             state: Mutex::new(Topology::new(

@@ -163,9 +163,12 @@ impl StatusTracker {
             failed_at: AtomicInstant::default(),
             logged: Mutex::default(),
             node_ids: match &config.listener.advertise {
-                _ if config.listener.derives_ports => None,
-                Advertise::NodePorts { node_ids, .. } => Some(node_ids.iter().copied().collect()),
-                Advertise::Sni { .. } => None,
+                Advertise::NodePorts {
+                    node_ids,
+                    is_derived: false,
+                    ..
+                } => Some(node_ids.iter().copied().collect()),
+                Advertise::NodePorts { .. } | Advertise::Sni { .. } => None,
             },
             commands: Commands::new(config),
         }

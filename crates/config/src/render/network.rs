@@ -14,7 +14,7 @@ use crate::types::{
 pub(super) fn cluster(config: &Config) -> Value {
     let cluster = &config.cluster;
     let admin = section([
-        ("bootstrap_servers", texts(&config.control_plane_servers)),
+        ("bootstrap_servers", texts(&config.admin_listener.servers)),
         ("sasl", cluster.admin_sasl.as_ref().map(sasl)),
         ("tls", control_plane_tls(config)),
         (
@@ -37,22 +37,19 @@ pub(super) fn cluster(config: &Config) -> Value {
 }
 
 fn control_plane_tls(config: &Config) -> Option<Value> {
-    match &config.control_plane_tls_overrides {
+    match &config.admin_listener.tls {
         TlsOverrides::None => None,
         TlsOverrides::Disabled => Some(json!({"enabled": false})),
-        TlsOverrides::Enabled(own) => Some(client_tls(&ClientTls {
-            identity: config
-                .control_plane_tls
-                .as_ref()
-                .map(|tls| tls.identity.clone()),
-            ..own.clone()
-        })),
+        TlsOverrides::Enabled(own) => Some(client_tls(own)),
     }
 }
 
 fn sasl(sasl: &Sasl) -> Value {
-    let Some(Bearer { source, extensions }) = &sasl.bearer else {
-        return json!({"mechanism": sasl.mechanism, "username": sasl.username, "password": HIDDEN});
+    let Bearer { source, extensions } = match sasl {
+        Sasl::OAuthBearer(bearer) => bearer,
+        Sasl::Plain(user) | Sasl::ScramSha256(user) | Sasl::ScramSha512(user) => {
+            return json!({"mechanism": sasl.mechanism(), "username": user.username, "password": HIDDEN});
+        }
     };
     let (source_key, source) = match source {
         TokenSource::ClientCredentials(oauth) => (
@@ -73,7 +70,7 @@ fn sasl(sasl: &Sasl) -> Value {
         TokenSource::MskIam { region } => ("aws_msk_iam", json!({"region": region})),
     };
     section([
-        ("mechanism", Some(json!(sasl.mechanism))),
+        ("mechanism", Some(json!(sasl.mechanism()))),
         (source_key, Some(source)),
         (
             "extensions",
@@ -124,22 +121,18 @@ pub(super) fn listener(listener: &Listener) -> Value {
             host,
             first,
             node_ids,
+            is_derived,
+            advertised_first,
         } => (
             Some(json!(host)),
             Some(section([
                 ("first", Some(json!(first))),
                 (
                     "node_ids",
-                    (!listener.derives_ports).then(|| json!(format_ranges(node_ids))),
+                    (!is_derived).then(|| json!(format_ranges(node_ids))),
                 ),
-                (
-                    "count",
-                    listener.derives_ports.then(|| json!(node_ids.len())),
-                ),
-                (
-                    "advertised_first",
-                    listener.advertised_first_port.map(|port| json!(port)),
-                ),
+                ("count", is_derived.then(|| json!(node_ids.len()))),
+                ("advertised_first", advertised_first.map(|port| json!(port))),
             ])),
             None,
         ),

@@ -26,6 +26,6 @@ impl Config {
 
     /// Returns whether the control plane logs in to the clients' listener, which therefore requires SASL.
     pub const fn implies_client_logins(&self) -> bool {
-        self.cluster.admin_sasl.is_some() && self.control_plane_servers.is_empty()
+        self.cluster.admin_sasl.is_some() && self.admin_listener.servers.is_empty()
     }
 }

@@ -59,8 +59,16 @@ pub struct ClientTls {
     pub verify_name: Option<String>,
 }
 
-/// The way in which the control plane's TLS differs from that of clients' broker connections, except for its
-/// certificate ([`ControlPlaneTls`]).
+/// The keys of `cluster.admin` that set the control plane's connections apart from those of clients.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct AdminListener {
+    /// The bootstrap addresses. If there are none, the control plane uses the same listener as clients.
+    pub servers: Vec<HostPort>,
+    /// `cluster.admin.tls`
+    pub tls: TlsOverrides,
+}
+
+/// The way in which the control plane's TLS differs from that of clients' broker connections.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum TlsOverrides {
     /// The settings are those of `cluster.tls`.
@@ -73,6 +81,19 @@ pub enum TlsOverrides {
 }
 
 impl TlsOverrides {
+    /// Returns the settings that `cluster.admin.tls` itself contains.
+    pub const fn own(&self) -> Option<&ClientTls> {
+        match self {
+            Self::Enabled(own) => Some(own),
+            Self::None | Self::Disabled => None,
+        }
+    }
+
+    /// Returns the certificate for the control plane and for commands, which is never presented for clients.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.own()?.identity.as_ref()
+    }
+
     /// Returns `base` with these overrides applied.
     pub(crate) fn apply(&self, base: Option<ClientTls>) -> Option<ClientTls> {
         let own = match self {
@@ -85,7 +106,7 @@ impl TlsOverrides {
         let inherits_names = own.server_name.is_none();
         Some(ClientTls {
             ca_file: own.ca_file.or(base.ca_file),
-            identity: base.identity,
+            identity: own.identity.or(base.identity),
             server_name: own.server_name.or(base.server_name),
             sni_name: own.sni_name.or(base.sni_name.filter(|_| inherits_names)),
             verify_name: own
@@ -93,13 +114,6 @@ impl TlsOverrides {
                 .or(base.verify_name.filter(|_| inherits_names)),
         })
     }
-}
-
-/// The certificate that replaces that of [`ClientTls`] for the control plane and for commands, never for clients.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ControlPlaneTls {
-    /// The control plane's own client certificate.
-    pub identity: Identity,
 }
 
 /// A certificate chain and its private key, PEM.
@@ -118,12 +132,6 @@ pub struct Listener {
     pub bind: SocketAddr,
     /// The scheme for advertising brokers to clients.
     pub advertise: Advertise,
-    /// Whether a broker's port is derived from its id (`node_ports.count`). The `node_ids` of
-    /// [`Advertise::NodePorts`] are then `0..count`, and a broker gets the port of its id modulo `count`.
-    pub derives_ports: bool,
-    /// The port that clients receive for the first broker port, if it differs from the bound one. The others follow in
-    /// order, and the last is at most 65535.
-    pub advertised_first_port: Option<u16>,
     /// TLS towards clients; `None` means plaintext.
     pub tls: Option<ServerTls>,
     /// The PROXY protocol's settings; `None` means that no header is accepted.
@@ -170,6 +178,12 @@ pub enum Advertise {
         first: u16,
         /// The node ids. The one at index `n` gets port `first + n`.
         node_ids: Vec<i32>,
+        /// Whether a broker's port is derived from its id (`node_ports.count`). The `node_ids` are then `0..count`, and a
+        /// broker gets the port of its id modulo `count`.
+        is_derived: bool,
+        /// The port that clients receive instead of `first`, if it differs. The others follow in order, and the last is at
+        /// most 65535.
+        advertised_first: Option<u16>,
     },
     /// One port for all brokers. The server name in the TLS ClientHello selects the broker.
     Sni {

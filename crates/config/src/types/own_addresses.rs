@@ -9,7 +9,6 @@ use crate::types::{Advertise, Config, HostPort};
 pub struct OwnAddresses {
     bind: SocketAddr,
     advertise: Advertise,
-    advertised_first_port: Option<u16>,
 }
 
 impl OwnAddresses {
@@ -18,7 +17,6 @@ impl OwnAddresses {
         Self {
             bind: config.listener.bind,
             advertise: config.listener.advertise.clone(),
-            advertised_first_port: config.listener.advertised_first_port,
         }
     }
 
@@ -37,8 +35,13 @@ impl OwnAddresses {
             }
         }
         match &self.advertise {
-            Advertise::NodePorts { host, node_ids, .. } => {
-                let is_our_port = match self.advertised_first_port {
+            Advertise::NodePorts {
+                host,
+                node_ids,
+                advertised_first,
+                ..
+            } => {
+                let is_our_port = match *advertised_first {
                     Some(first) => to
                         .port
                         .checked_sub(first)

@@ -1,6 +1,5 @@
 //! The validated `cluster.admin.sasl` section: the control plane's login.
 
-use std::fmt;
 use std::path::PathBuf;
 
 use sizegate_protocol::vocabulary::labelled;
@@ -8,25 +7,54 @@ use sizegate_protocol::vocabulary::labelled;
 use crate::files::secret::Secret;
 
 /// SASL credentials of the control plane.
-#[derive(Clone, PartialEq)]
-pub struct Sasl {
-    /// Mechanism.
-    pub mechanism: SaslMechanism,
-    /// User name; empty for OAUTHBEARER.
-    pub username: String,
-    /// Password; empty for OAUTHBEARER. `Debug` omits it.
-    pub password: String,
-    /// The token's settings. Present exactly when the mechanism is OAUTHBEARER.
-    pub bearer: Option<Bearer>,
+#[derive(Debug, Clone, PartialEq)]
+pub enum Sasl {
+    /// See [`SaslMechanism::Plain`].
+    Plain(Password),
+    /// See [`SaslMechanism::ScramSha256`].
+    ScramSha256(Password),
+    /// See [`SaslMechanism::ScramSha512`].
+    ScramSha512(Password),
+    /// See [`SaslMechanism::OAuthBearer`].
+    OAuthBearer(Bearer),
 }
 
-impl fmt::Debug for Sasl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sasl")
-            .field("mechanism", &self.mechanism)
-            .field("username", &self.username)
-            .field("bearer", &self.bearer)
-            .finish_non_exhaustive()
+/// A user's name and password.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Password {
+    /// The user name.
+    pub username: String,
+    /// The password.
+    pub password: Secret,
+}
+
+impl Sasl {
+    /// Returns the mechanism.
+    pub const fn mechanism(&self) -> SaslMechanism {
+        match self {
+            Self::Plain(_) => SaslMechanism::Plain,
+            Self::ScramSha256(_) => SaslMechanism::ScramSha256,
+            Self::ScramSha512(_) => SaslMechanism::ScramSha512,
+            Self::OAuthBearer(_) => SaslMechanism::OAuthBearer,
+        }
+    }
+
+    /// Returns the user name, unless a token identifies the user.
+    pub fn username(&self) -> Option<&str> {
+        match self {
+            Self::Plain(user) | Self::ScramSha256(user) | Self::ScramSha512(user) => {
+                Some(&user.username)
+            }
+            Self::OAuthBearer(_) => None,
+        }
+    }
+
+    /// Returns the settings of the token, if the mechanism uses one.
+    pub const fn bearer(&self) -> Option<&Bearer> {
+        match self {
+            Self::OAuthBearer(bearer) => Some(bearer),
+            Self::Plain(_) | Self::ScramSha256(_) | Self::ScramSha512(_) => None,
+        }
     }
 }
 

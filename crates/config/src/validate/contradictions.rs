@@ -95,7 +95,11 @@ fn ports(config: &Config, report: &mut Report) {
         );
     }
     let Advertise::NodePorts {
-        first, node_ids, ..
+        first,
+        node_ids,
+        is_derived,
+        advertised_first,
+        ..
     } = &config.listener.advertise
     else {
         return;
@@ -105,7 +109,7 @@ fn ports(config: &Config, report: &mut Report) {
         return;
     }
     let last = first.saturating_add(count).saturating_sub(1);
-    let (ids_key, ids_name) = if config.listener.derives_ports {
+    let (ids_key, ids_name) = if *is_derived {
         ("listener.node_ports.count", "count")
     } else {
         ("listener.node_ports.node_ids", "node_ids")
@@ -118,12 +122,7 @@ fn ports(config: &Config, report: &mut Report) {
             )
         })
     };
-    if let Some(text) = config
-        .listener
-        .advertised_first_port
-        .map(usize::from)
-        .and_then(too_high)
-    {
+    if let Some(text) = advertised_first.map(usize::from).and_then(too_high) {
         report.contradiction(&["listener.node_ports.advertised_first", ids_key], text);
     }
     if let Some(text) = too_high(first) {
@@ -150,7 +149,7 @@ fn own_addresses(config: &Config, report: &mut Report) {
     const SERVERS: &str = "cluster.bootstrap_servers";
     let own = OwnAddresses::new(config);
     let key_of = |server: &HostPort| own.key_of(server.mapped_by(&config.cluster.broker_addresses));
-    for server in &config.control_plane_servers {
+    for server in &config.admin_listener.servers {
         if let Some(key) = key_of(server) {
             let text = format!(
                 "`{server}` is sizegate's own address ({key}): list the Kafka brokers here"

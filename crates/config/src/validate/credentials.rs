@@ -9,7 +9,7 @@ use crate::files::pem::{read_certificates, read_private_key};
 use crate::files::secret::{AdminToken, Secret, UNREAD_SECRET};
 use crate::mistakes::{Report, child_path};
 use crate::raw::{Key, RawClientTls, RawControlPlaneTls, RawServerTls};
-use crate::types::{ClientTls, ControlPlaneTls, Identity, ServerTls, TlsOverrides};
+use crate::types::{ClientTls, Identity, ServerTls, TlsOverrides};
 
 pub(super) fn client_tls(raw: RawClientTls, report: &mut Report) -> ClientTls {
     const SECTION: &str = "cluster.tls";
@@ -37,7 +37,7 @@ pub(super) fn control_plane_tls(
     has_tls: bool,
     has_own_servers: bool,
     report: &mut Report,
-) -> (TlsOverrides, Option<ControlPlaneTls>) {
+) -> TlsOverrides {
     const SECTION: &str = "cluster.admin.tls";
     let wants_identity = !raw.cert_file.is_absent() || !raw.key_file.is_absent();
     let own = ClientTls {
@@ -64,7 +64,7 @@ pub(super) fn control_plane_tls(
                  `cluster.admin.bootstrap_servers`",
             );
         }
-        return (TlsOverrides::Disabled, None);
+        return TlsOverrides::Disabled;
     }
     if !has_tls && !has_own_servers {
         report.add(
@@ -73,13 +73,10 @@ pub(super) fn control_plane_tls(
              TLS listener in `cluster.admin.bootstrap_servers`",
         );
     }
-    let certificate = wants_identity
+    let identity = wants_identity
         .then(|| identity(SECTION, raw.cert_file, raw.key_file, report))
         .flatten();
-    (
-        TlsOverrides::Enabled(own),
-        certificate.map(|identity| ControlPlaneTls { identity }),
-    )
+    TlsOverrides::Enabled(ClientTls { identity, ..own })
 }
 
 /// Reads `admin.token_file`. `is_required`: `admin.metrics_require_token` is true.

@@ -36,11 +36,6 @@ pub(super) fn section(raw: RawListener, report: &mut Report) -> Listener {
     let node_ports = raw.node_ports.section();
     Listener {
         bind,
-        derives_ports: !node_ports.count.is_absent(),
-        advertised_first_port: match &node_ports.advertised_first {
-            Field::Valid(first) => Some(port(first.0)),
-            Field::Absent | Field::Invalid => None,
-        },
         advertise: sni
             .unwrap_or_else(|| self::node_ports(node_ports, advertised_host, bind, report)),
         tls: raw
@@ -64,8 +59,9 @@ fn node_ports(raw: RawNodePorts, host: String, bind: SocketAddr, report: &mut Re
         raw.first
             .or(Count(u64::from(bind.port().saturating_add(1)))),
     );
+    let is_derived = !raw.count.is_absent();
     let mut node_ids: Vec<i32> = Vec::new();
-    if !raw.count.is_absent() && !raw.node_ids.is_absent() {
+    if is_derived && !raw.node_ids.is_absent() {
         report.add(
             "listener.node_ports.count",
             "cannot be combined with `node_ids`: write one of the two (count: any broker id gets a port; node_ids: \
@@ -98,6 +94,8 @@ fn node_ports(raw: RawNodePorts, host: String, bind: SocketAddr, report: &mut Re
         host,
         first,
         node_ids,
+        is_derived,
+        advertised_first: raw.advertised_first.value().map(port),
     }
 }
 

@@ -10,7 +10,7 @@ use crate::files::secret::{Secret, trim_secret};
 use crate::mistakes::{Report, child_path};
 use crate::raw::{Field, Key, RawMskIam, RawOAuth, RawOptions, RawSasl};
 use crate::sources::interpolate::read_secret_file;
-use crate::types::{Bearer, ClientCredentials, Sasl, SaslMechanism, TokenSource};
+use crate::types::{Bearer, ClientCredentials, Password, Sasl, SaslMechanism, TokenSource};
 
 const SECTION: &str = "cluster.admin.sasl";
 
@@ -52,12 +52,7 @@ pub(super) fn section(mut raw: RawSasl, report: &mut Report) -> Option<Sasl> {
     }
     if uses_token {
         let bearer = bearer(raw, report)?;
-        return Some(Sasl {
-            mechanism: mechanism?,
-            username: String::new(),
-            password: String::new(),
-            bearer: Some(bearer),
-        });
+        return mechanism.map(|_| Sasl::OAuthBearer(bearer));
     }
     if raw.username.is_absent() {
         report.missing(
@@ -66,12 +61,16 @@ pub(super) fn section(mut raw: RawSasl, report: &mut Report) -> Option<Sasl> {
         );
     }
     let password = secret(SECTION, "password", raw.password, raw.password_file, report);
-    Some(Sasl {
-        mechanism: mechanism?,
+    let user = Password {
         username: raw.username.value()?.0,
-        password: trim_secret(password?.expose()).to_owned(),
-        bearer: None,
-    })
+        password: Secret::new(trim_secret(password?.expose())),
+    };
+    match mechanism? {
+        SaslMechanism::Plain => Some(Sasl::Plain(user)),
+        SaslMechanism::ScramSha256 => Some(Sasl::ScramSha256(user)),
+        SaslMechanism::ScramSha512 => Some(Sasl::ScramSha512(user)),
+        SaslMechanism::OAuthBearer => None,
+    }
 }
 
 /// Returns the keys that are not absent.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use sizegate_config::{Config, TlsOverrides, quoted_path};
+use sizegate_config::{Config, quoted_path};
 
 use crate::tls::expiry::expires_at;
 
@@ -35,15 +35,12 @@ fn certificate_files(config: &Config) -> Vec<(&'static str, &Path)> {
             identity.map(|identity| ("cluster.tls.cert_file", identity.cert_file.as_path())),
         );
     }
-    if let TlsOverrides::Enabled(tls) = &config.control_plane_tls_overrides {
+    if let Some(tls) = config.admin_listener.tls.own() {
         let ca_file = tls.ca_file.as_deref();
         files.extend(ca_file.map(|file| ("cluster.admin.tls.ca_file", file)));
     }
-    if let Some(tls) = &config.control_plane_tls {
-        files.push((
-            "cluster.admin.tls.cert_file",
-            tls.identity.cert_file.as_path(),
-        ));
+    if let Some(identity) = config.admin_listener.tls.identity() {
+        files.push(("cluster.admin.tls.cert_file", identity.cert_file.as_path()));
     }
     files
 }

@@ -14,7 +14,7 @@ const MAX_LISTED_ACLS: usize = 10;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let facts = comparison.facts;
-    let has_admin_listener = !comparison.config.control_plane_servers.is_empty();
+    let has_admin_listener = !comparison.config.admin_listener.servers.is_empty();
     found.extend(clusters_differ(facts, has_admin_listener));
     found.extend(match BrokerPorts::count_of(&comparison.config.listener) {
         Some(count) => port_conflict(comparison, count),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sizegate_config::{
     Advertise, BatchLimit, ConfiguredLimit, Decode, Env, LogFormat, LogLevel, Mode, Overrides,
-    SaslMechanism, TopicPattern,
+    Sasl, Secret, TopicPattern,
 };
 use sizegate_protocol::vocabulary::{Action, ErrorCode, FindingRule};
 use tempfile::TempDir;
@@ -43,7 +43,9 @@ fn bootstrap_servers_alone_give_a_valid_config_with_the_defaults() {
         Advertise::NodePorts {
             host: "localhost".to_owned(),
             first: 19093,
-            node_ids
+            node_ids,
+            is_derived: false,
+            advertised_first: None,
         }
     );
     assert_eq!(sizegate_config.listener.tls, None);
@@ -110,13 +112,12 @@ fn a_file_that_cannot_be_read_is_named() {
 #[test]
 fn every_key_is_read() {
     let sizegate_config = load(EVERY_KEY).expect("a config with every key");
-    let sasl = sizegate_config.cluster.admin_sasl.as_ref().expect("sasl");
+    let Some(Sasl::ScramSha512(user)) = &sizegate_config.cluster.admin_sasl else {
+        panic!("{:?}", sizegate_config.cluster.admin_sasl);
+    };
     assert_eq!(
-        (sasl.mechanism, sasl.username.as_str()),
-        (SaslMechanism::ScramSha512, "gate")
-    );
-    assert_eq!(
-        sasl.password, "hunter2",
+        (user.username.as_str(), user.password.expose()),
+        ("gate", "hunter2"),
         "a password file's trailing newline should be removed"
     );
     let tls = sizegate_config
@@ -292,9 +293,9 @@ fn a_rendered_config_round_trips_except_for_the_password() {
             &Env::new(),
             sizegate_store::option_name,
         );
-        if let Some(sasl) = &mut sizegate_config.cluster.admin_sasl {
-            assert!(!rendered.contains(&sasl.password));
-            sasl.password = "(hidden)".to_owned();
+        if let Some(Sasl::ScramSha512(user)) = &mut sizegate_config.cluster.admin_sasl {
+            assert!(!rendered.contains(user.password.expose()));
+            user.password = Secret::new("(hidden)");
         }
         // The rendered configuration sets the effective budget explicitly.
         sizegate_config.memory_budget_bytes = sizegate_config.memory_plan().budget_bytes;
@@ -330,9 +331,11 @@ fn strings_that_look_like_numbers_or_booleans_are_not_converted() {
     let text = "cluster:\n  bootstrap_servers: [b:9092]\n  admin: {sasl: {mechanism: PLAIN, username: no, password: 007}}\n\
                 rules: [{name: 1.0, topics: [2024, on]}]\n";
     let config = load(text).expect("a config");
-    let sasl = config.cluster.admin_sasl.expect("sasl");
+    let Some(Sasl::Plain(user)) = &config.cluster.admin_sasl else {
+        panic!("{:?}", config.cluster.admin_sasl);
+    };
     assert_eq!(
-        (sasl.username.as_str(), sasl.password.as_str()),
+        (user.username.as_str(), user.password.expose()),
         ("no", "007")
     );
     assert_eq!(config.rules[0].name, "1.0");

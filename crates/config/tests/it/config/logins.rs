@@ -23,7 +23,7 @@ fn extensions_keep_their_case_and_the_client_secret_is_never_shown() {
     .unwrap();
     let shown = format!("{config:?} {}", config.to_json());
     assert!(!shown.contains("hunter2"), "{shown}");
-    let bearer = config.cluster.admin_sasl.unwrap().bearer.unwrap();
+    let bearer = config.cluster.admin_sasl.unwrap().bearer().unwrap().clone();
     assert_eq!(
         bearer.extensions,
         [("logicalCluster".to_owned(), "lkc-1".to_owned())]
