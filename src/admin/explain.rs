@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{MethodRouter, post};
 use serde::{Deserialize, Serialize};
-use sizegate_policy::explain::{Answer, BadQuestion, Producer, Question};
+use sizegate_policy::explain::{Answer, BadQuestion, Question};
 use tokio::sync::Semaphore;
 
 use super::json::{Params, json_error};
@@ -60,7 +60,7 @@ async fn run<T: Send + 'static>(
 struct ExplainQuery {
     /// `summary` or `details`: adds the command's output to the response.
     text: Option<String>,
-    /// A [`Producer`] as JSON.
+    /// [`Question::producer`] as JSON.
     producer: Option<String>,
 }
 
@@ -78,11 +78,11 @@ async fn explain(
     Params(query): Params<ExplainQuery>,
     question: Result<Json<Question>, JsonRejection>,
 ) -> Result<Response, RenderError> {
-    let question = match question {
+    let mut question = match question {
         Ok(Json(question)) => question,
         Err(rejection) => return Ok(json_error(StatusCode::BAD_REQUEST, rejection.body_text())),
     };
-    let producer: Producer = match serde_json::from_str(query.producer.as_deref().unwrap_or("{}")) {
+    question.producer = match serde_json::from_str(query.producer.as_deref().unwrap_or("{}")) {
         Ok(producer) => producer,
         Err(error) => {
             return Ok(json_error(

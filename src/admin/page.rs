@@ -22,7 +22,7 @@ const TEMPLATE: &str = include_str!("page/page.html");
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The static files: name, media type and content.
-const FILES: [(&str, &str, &str); 25] = [
+const FILES: [(&str, &str, &str); 24] = [
     ("ask.js", SCRIPT, include_str!("page/ask.js")),
     ("bars.js", SCRIPT, include_str!("page/bars.js")),
     ("chart.js", SCRIPT, include_str!("page/chart.js")),
@@ -50,7 +50,6 @@ const FILES: [(&str, &str, &str); 25] = [
     ("state.js", SCRIPT, include_str!("page/state.js")),
     ("topic.js", SCRIPT, include_str!("page/topic.js")),
     ("topics.js", SCRIPT, include_str!("page/topics.js")),
-    ("verdict.js", SCRIPT, include_str!("page/verdict.js")),
     ("words.js", SCRIPT, include_str!("page/words.js")),
 ];
 

@@ -3,7 +3,6 @@
 import { ask, Missing } from "./ask.js";
 import { copyButton } from "./copy.js";
 import { el, link, linked, prose, show, table } from "./dom.js";
-import { MAY_FAIL_WITH_BATCH, PASSES_ALONE, forBound, prefixed } from "./verdict.js";
 import { number, parseSize } from "./words.js";
 
 export const label = "Explain";
@@ -66,17 +65,17 @@ const failure = (error, topic) => el("p", { class: "outcome over" }, error insta
 
 const answer = (question) => ask.post("/api/v1/explain", question).then(explained, (error) => failure(error, question.topic));
 
-const askAbout = ({ question, producer }) => ask.post(`/api/v1/explain?producer=${encodeURIComponent(JSON.stringify(producer))}`, question);
+const askAbout = ({ question, producer }, basis) => ask.post(`/api/v1/explain?producer=${encodeURIComponent(JSON.stringify(producer))}`, { ...question, basis });
 
 /** Answers a diagnosis of `error`. If the given size passes, but the message's own sizes are still refused, it answers for those. */
 async function answerDiagnosis(found, error, { topic, client, max_request_size, ...sizes }) {
+  if (found.missing.includes("exact size")) return askAbout(found, "lower_bound");
   const explanation = await askAbout(found);
-  if (found.missing.includes("exact size")) return forBound(explanation);
   if (!explanation.passes || !Object.keys(sizes).length || found.refused_by === "client") return explanation;
   const own = await ask.post("/api/v1/diagnose", { error, question: { topic, client, max_request_size } });
-  if (!own.is_answerable) return prefixed(MAY_FAIL_WITH_BATCH, explanation);
-  const refused = await askAbout(own);
-  return refused.passes ? explanation : prefixed(PASSES_ALONE, refused);
+  if (!own.is_answerable) return askAbout(found, "alone");
+  const refused = await askAbout(own, "refused_batch");
+  return refused.passes ? explanation : refused;
 }
 
 /** Shows the meaning of an error message and, if it has enough facts, the complete answer. */

@@ -4,7 +4,9 @@ use std::io::Read as _;
 
 use serde_json::{Value, json};
 use sizegate_policy::Library;
-use sizegate_policy::explain::{Diagnosis, NOT_RECOGNISED, Party, Question, client_name, diagnose};
+use sizegate_policy::explain::{
+    Diagnosis, NOT_RECOGNISED, Party, Question, SizeBasis, client_name, diagnose,
+};
 use sizegate_protocol::text::paragraph;
 
 use super::source::{self, Failure, Reply};
@@ -86,15 +88,17 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         if !has_cluster || !diagnosis.is_answerable {
             return Ok(None);
         }
-        let mut reply = ask(args, &diagnosis)?;
-        if lacks_exact_size(&diagnosis) {
-            reply.qualify_for_bound();
-        } else if given.has_sizes()
-            && reply.passes() == Some(true)
-            && let Some(refused) = still_refused(args, &input, given, is_looked_up)?
+        let reply = ask(
+            args,
+            &diagnosis,
+            lacks_exact_size(&diagnosis).then_some(SizeBasis::LowerBound),
+        )?;
+        if given.has_sizes()
+            && reply.field("passes") == true
+            && let Some((own, refused)) = still_refused(args, &input, given, is_looked_up)?
         {
-            (diagnosis, reply) = refused;
-            reply.qualify_for_batch();
+            diagnosis = own;
+            return Ok(Some(refused));
         }
         Ok(Some(reply))
     });
@@ -107,7 +111,7 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             let is_reproduced = reply.code == FINDINGS
                 && diagnosis.refused_by == reply.json.get("refused_by").and_then(Value::as_str);
             // The message may not show that its topic offloads, in which case its own advice would be wrong.
-            let is_superseded = diagnosis.producer.refused_batch_bytes.is_some()
+            let is_superseded = diagnosis.question.producer.refused_batch_bytes.is_some()
                 && reply.json.get("action").and_then(Value::as_str) == Some("offload");
             let start = if is_reproduced || is_superseded {
                 diagnosis.headline() + "\nWith the current settings:\n"
@@ -127,12 +131,7 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         fields.insert("diagnosis".to_owned(), json!(diagnosis));
     }
     let text = text + &note + &next_step;
-    Ok(Reply {
-        text,
-        json,
-        code,
-        lacks_rules: false,
-    })
+    Ok(Reply { text, json, code })
 }
 
 fn lacks_exact_size(diagnosis: &Diagnosis) -> bool {
@@ -167,13 +166,18 @@ fn still_refused(
     else {
         return Ok(None);
     };
-    let reply = ask(args, &own)?;
-    Ok((reply.passes() == Some(false)).then_some((own, reply)))
+    let reply = ask(args, &own, Some(SizeBasis::RefusedBatch))?;
+    Ok((reply.field("passes") == false).then_some((own, reply)))
 }
 
-fn ask(args: &ExplainArgs, diagnosis: &Diagnosis) -> Result<Reply, Failure> {
-    let producer = producer(args, diagnosis.producer.clone());
-    source::ask(args, &diagnosis.question, &producer)
+fn ask(
+    args: &ExplainArgs,
+    diagnosis: &Diagnosis,
+    basis: Option<SizeBasis>,
+) -> Result<Reply, Failure> {
+    let mut question = diagnosis.question.clone();
+    (question.basis, question.producer) = (basis, producer(args, question.producer));
+    source::ask(args, &question)
 }
 
 /// The result of asking the proxy for a topic's latest refusal.
@@ -233,7 +237,8 @@ fn latest_refusal(
             };
             found = diagnose(&text, &sized)?;
         }
-        (found.producer.principal, found.producer.software) = (field("principal"), software);
+        let producer = &mut found.question.producer;
+        (producer.principal, producer.software) = (field("principal"), software);
         found.verdict = format!(
             "The latest refusal for {topic} was at {} from {}, for client {client_id}; check that it is yours. {}",
             field("at")?,

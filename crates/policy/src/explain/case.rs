@@ -1,8 +1,6 @@
 //! Resolves a question against the configuration and the cluster: the client's rule, the topic's policy and its learned limits.
 
-use serde::{Deserialize, Serialize};
 use sizegate_config::Rule;
-use sizegate_protocol::vocabulary::Codec;
 
 use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::findings::{Setting, TopicFacts};
@@ -12,42 +10,11 @@ use crate::lifetime::Placement;
 use crate::rules::clients::{Client, ClientRules};
 use crate::rules::{LearnedBatchLimit, TopicPolicy};
 
-/// The identity and settings of the producer that a [`Question`] is about, as far as they are known.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct Producer {
-    /// The codec of its batches.
-    pub compression: Option<String>,
-    /// Whether it is idempotent. Default: the client's default.
-    pub idempotent: Option<bool>,
-    /// Its authenticated user name.
-    pub principal: Option<String>,
-    /// The software that it reports, as `name/version`.
-    pub software: Option<String>,
-    /// Whether its own limits are left unchecked, for example because it has already sent the record.
-    #[serde(default)]
-    pub skips_own_limits: bool,
-    /// Whether it writes the record format from before Kafka 0.11, which sizegate can neither offload nor divert.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_old_format: bool,
-    /// The size before compression of a batch of several records that it has sent, and that was too large in total.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub refused_batch_bytes: Option<u64>,
-    /// The number of records in that batch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub refused_batch_records: Option<u64>,
-}
-
-impl Producer {
-    pub(super) fn codec(&self) -> Option<Codec> {
-        self.compression.as_deref().and_then(Codec::from_label)
-    }
-}
-
 /// A question with everything that decides its answer.
 pub(super) struct Case<'a> {
     pub question: &'a Question,
-    pub producer: &'a Producer,
+    /// The topic's settings, if known.
+    pub topic: Option<TopicFacts>,
     pub facts: &'a ExplainInputs<'a>,
     pub client: ClientRules,
     pub rule: Option<&'a Rule>,
@@ -62,12 +29,8 @@ pub(super) struct Case<'a> {
 }
 
 impl<'a> Case<'a> {
-    pub(super) fn new(
-        question: &'a Question,
-        producer: &'a Producer,
-        facts: &'a ExplainInputs<'a>,
-        topic_facts: &dyn Fn(&str) -> Option<TopicFacts>,
-    ) -> Self {
+    pub(super) fn new(question: &'a Question, facts: &'a ExplainInputs<'a>) -> Self {
+        let (producer, topic) = (&question.producer, (facts.topics)(&question.topic));
         let client = facts.policy.client_rules(Client {
             client_id: question.client_id.as_deref(),
             principal: producer.principal.as_deref(),
@@ -78,10 +41,7 @@ impl<'a> Case<'a> {
             (policy.offload, policy.side_topic) = (None, None);
         }
         let retention_of = |name: &str| {
-            let kept = match facts.topic {
-                Some(topic) if name == question.topic => Some(topic.kept.settings()),
-                _ => topic_facts(name).map(|topic| topic.kept.settings()),
-            };
+            let kept = (facts.topics)(name).map(|topic| topic.kept.settings());
             kept.unwrap_or_default()
         };
         let placement = (policy.offload.as_ref())
@@ -89,18 +49,18 @@ impl<'a> Case<'a> {
         if let Some(Placement::Nowhere(_)) = placement {
             policy.offload = None;
         }
-        let own = facts
-            .topic
+        let own = topic
+            .as_ref()
             .and_then(TopicFacts::batch_limit)
             .map(LearnedBatchLimit::own);
-        let member_limit = |index: usize| (facts.batch_limit_of)(&policy.members.get(index)?.topic);
-        let side = policy.side_topic.as_deref().and_then(topic_facts);
+        let member_limit = |index: usize| facts.batch_limit_of(&policy.members.get(index)?.topic);
+        let side = policy.side_topic.as_deref().and_then(facts.topics);
         let cleanup = side.and_then(|side| side.kept.cleanup);
         Self {
             is_side_compacted: cleanup.is_some_and(|cleanup| cleanup.value().compacts),
             placement,
             question,
-            producer,
+            topic,
             facts,
             rule: facts.policy.rule_in_effect(&question.topic, &client),
             tightest: policy.tightest(own, member_limit),
@@ -113,6 +73,7 @@ impl<'a> Case<'a> {
     /// Returns the same question under another policy.
     pub(super) fn with_policy(&self, policy: TopicPolicy) -> Self {
         Self {
+            topic: self.topic.clone(),
             client: self.client.clone(),
             placement: self.placement.clone(),
             policy,
@@ -129,7 +90,7 @@ impl<'a> Case<'a> {
             library: Some(self.question.library()),
             offloads: self.policy.offload.is_some(),
             limit_bytes: self.question.max_request_size,
-            batch_bytes: self.producer.refused_batch_bytes.or(asked_bytes),
+            batch_bytes: self.question.producer.refused_batch_bytes.or(asked_bytes),
         })
     }
 
@@ -138,8 +99,8 @@ impl<'a> Case<'a> {
         let is_undecided = |rule: &&Rule| {
             rule.clients.as_ref().is_some_and(|clients| {
                 !clients.client_ids.is_empty() && self.question.client_id.is_none()
-                    || !clients.principals.is_empty() && self.producer.principal.is_none()
-                    || !clients.software.is_empty() && self.producer.software.is_none()
+                    || !clients.principals.is_empty() && self.question.producer.principal.is_none()
+                    || !clients.software.is_empty() && self.question.producer.software.is_none()
             })
         };
         let rules = self
@@ -154,7 +115,8 @@ impl<'a> Case<'a> {
 
     /// Returns whether the producer's batches have sequence numbers.
     pub(super) fn is_idempotent(&self) -> bool {
-        self.producer
+        self.question
+            .producer
             .idempotent
             .unwrap_or(match self.question.framework() {
                 // Connect's workers turn idempotence off, and the schema history's `acks=1` does too.
@@ -174,7 +136,7 @@ impl<'a> Case<'a> {
 
     /// Returns whether the topic is compacted, if that is known.
     pub(super) fn is_compacted(&self) -> Option<bool> {
-        Some(self.facts.topic?.kept.cleanup.as_ref()?.value().compacts)
+        Some(self.topic.as_ref()?.kept.cleanup.as_ref()?.value().compacts)
     }
 
     /// Returns the text that a diverted record leaves behind. Without a cluster, the topic is assumed not to be compacted.

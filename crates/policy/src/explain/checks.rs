@@ -213,7 +213,11 @@ impl Prediction {
 pub(super) fn predict(case: &Case<'_>) -> Prediction {
     let mut record = EstimatedRecord::of(case.question);
     // Without a compressed size, compression is assumed to save nothing.
-    let codec = case.producer.codec().filter(|codec| *codec != Codec::None);
+    let codec = case
+        .question
+        .producer
+        .codec()
+        .filter(|codec| *codec != Codec::None);
     let is_guessed = codec.is_some() && !record.is_compressed;
     record.codec = codec.or(record.codec);
     record.is_compressed |= is_guessed;
@@ -248,7 +252,8 @@ pub(super) fn predict(case: &Case<'_>) -> Prediction {
 /// Returns the checks that the producer makes before it sends anything.
 fn client_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
     let question = case.question;
-    let Some(own) = client_limit(question, record).filter(|_| !case.producer.skips_own_limits)
+    let Some(own) =
+        client_limit(question, record).filter(|_| !case.question.producer.skips_own_limits)
     else {
         return Vec::new();
     };
@@ -333,7 +338,7 @@ fn broker_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
         );
     }
     let unknown = TopicFacts::unknown("".into(), false);
-    let topic = case.facts.topic.unwrap_or(&unknown);
+    let topic = case.topic.as_ref().unwrap_or(&unknown);
     let row = |key: TopicKey, size_bytes, setting: &Option<Setting<u64>>, code| {
         let source = setting
             .as_ref()

@@ -10,14 +10,14 @@ mod reader;
 mod sentences;
 mod table;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::text::{paragraph, pasted_block};
 use sizegate_protocol::vocabulary::{Gate, labelled};
 
 use self::reader::{Fact, Found};
 use self::table::Suspect;
-use super::{Change, Producer, Question, clients, divert};
+use super::{Change, Question, clients, divert};
 use crate::libraries::library::Library;
 use crate::refusal::is_diverting_advisable;
 
@@ -45,13 +45,12 @@ pub struct Diagnosis {
     /// The cause, or all possible causes.
     pub causes: Vec<Cause>,
     /// The topic, client and sizes, as far as they are known.
+    #[serde(flatten, serialize_with = "question_and_producer")]
     pub question: Question,
     /// The parts of a complete question that are unknown: `topic`, `size`, `exact size` and `client`.
     pub missing: Vec<&'static str>,
     /// Whether `question` describes a record that [`answer`](super::answer) can check against all limits.
     pub is_answerable: bool,
-    /// The producer, as far as the message describes it.
-    pub producer: Producer,
     /// The argument that supplies each missing part.
     #[serde(skip)]
     arguments: Vec<&'static str>,
@@ -61,6 +60,14 @@ pub struct Diagnosis {
     /// The steps can only be planned with the configuration and the cluster's settings.
     #[serde(skip)]
     needs_plan: bool,
+}
+
+/// Writes the two parts in which `POST /api/v1/explain` takes a question.
+fn question_and_producer<S: Serializer>(
+    question: &Question,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serde_json::json!({"question": question, "producer": question.producer}).serialize(serializer)
 }
 
 /// One possible cause of an error.
@@ -89,7 +96,7 @@ impl Cause {
 /// if the text has no known size error.
 pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     let found = reader::find(text, &given.topic)?;
-    let (question, producer) = question::derive(&found, given);
+    let question = question::derive(&found, given);
     let causes = causes::list(&found, &question);
     let party = Some(causes.first()?.party)
         .filter(|party| causes.iter().all(|cause| cause.party == *party));
@@ -133,7 +140,6 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         missing,
         is_answerable: is_about_record && question.has_sizes() && question.check().is_ok(),
         question,
-        producer,
         arguments,
     })
 }

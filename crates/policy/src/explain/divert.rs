@@ -13,7 +13,7 @@ pub(super) const NO_TRANSACTIONS: &str = "unless the producer uses transactions"
 
 /// Returns the advice for a predicted refusal, if diverting would prevent it.
 pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option<String> {
-    if case.producer.has_old_format {
+    if case.question.producer.has_old_format {
         return None;
     }
     let (question, first) = (case.question, prediction.refusal()?);
@@ -40,7 +40,7 @@ pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option
         advice(
             &rule,
             Doubts {
-                may_be_idempotent: case.producer.idempotent != Some(false),
+                may_be_idempotent: case.question.producer.idempotent != Some(false),
                 may_be_compacted: is_compacted.is_none(),
             },
         )

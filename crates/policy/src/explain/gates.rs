@@ -363,11 +363,12 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
         case.policy.side_topic.as_deref().unwrap_or_default(),
     );
     // A topic that stores batches uncompressed has no room for a record that fits only when it is compressed.
-    let is_stored_plain = case.facts.topic.and_then(TopicFacts::stored_codec) == Some(Codec::None);
+    let is_stored_plain =
+        case.topic.as_ref().and_then(TopicFacts::stored_codec) == Some(Codec::None);
     let own = case.own.and_then(|own| case.policy.learned_limit(own));
     let is_oversized = alone(case, &record).is_some()
         || (is_stored_plain && own.is_some_and(|limit| record.single_batch_bytes > limit.value));
-    let side_bytes = (case.facts.batch_limit_of)(side);
+    let side_bytes = case.facts.batch_limit_of(side);
     let copy_bytes = record
         .alone_at(Gate::Batch)
         .saturating_add(*TRAILER_BYTES.end());
@@ -446,7 +447,7 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
 
 /// Returns the reason why the rule does not divert from an idempotent producer's batch.
 fn sequenced_reason(case: &Case<'_>) -> String {
-    let producer = match case.producer.idempotent {
+    let producer = match case.question.producer.idempotent {
         Some(_) => "the producer is idempotent".to_owned(),
         None => format!(
             "{} is idempotent by default (assumed; see --idempotent)",

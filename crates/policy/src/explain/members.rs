@@ -52,7 +52,7 @@ pub(super) fn misfits(case: &Case<'_>, prediction: &Prediction) -> Misfits {
                 0
             })
         };
-        let limit_bytes = (case.facts.batch_limit_of)(member).unwrap_or(u64::MAX);
+        let limit_bytes = case.facts.batch_limit_of(member).unwrap_or(u64::MAX);
         let too_large = |gate| {
             format!(
                 "{} bytes including headroom and would not fit {member} ({}).",
@@ -147,6 +147,6 @@ fn close(case: &Case<'_>, main: &str, member: &str, gap: &Gap) -> Option<Cure> {
 }
 
 fn learned(case: &Case<'_>, topic: &str) -> Option<LearnedBatchLimit> {
-    let bytes = (case.facts.batch_limit_of)(topic)?;
+    let bytes = case.facts.batch_limit_of(topic)?;
     Some(LearnedBatchLimit::own((bytes, LimitSource::Topic)))
 }

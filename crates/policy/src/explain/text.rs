@@ -1,4 +1,4 @@
-//! Renders an explanation as human-readable text.
+//! Renders an answer as human-readable text.
 
 use std::fmt::Write;
 
@@ -9,11 +9,46 @@ use super::changes::{Cure, Step};
 use super::checks::{Check, CheckOutcome, Party, Prediction, Row};
 use super::divert::NO_TRANSACTIONS;
 use super::full_batch::FullBatch;
-use super::{AdviceState, EstimatedRecord, Explanation};
+use super::{AdviceState, Answer, EstimatedRecord, SizeBasis};
 use crate::libraries::large_values::NOT_SHRINKABLE;
 
-/// Summarises the result in a few sentences.
+/// Summarises the result in a few sentences, with the reservation that the origin of the sizes calls for.
 pub(super) fn verdict(case: &Case<'_>, prediction: &Prediction) -> String {
+    let passes = prediction.refusal().is_none();
+    let verdict = if passes && case.facts.lacks_rules {
+        "No known limit of Kafka or the client is exceeded, but sizegate may still refuse the record.".to_owned()
+    } else {
+        outcome(case, prediction)
+    };
+    let reservation = match (case.question.basis, passes) {
+        (Some(SizeBasis::LowerBound), true) if is_plain_acceptance(case, prediction) => {
+            return "sizegate cannot tell without the exact size whether the record fits. The message gives only a lower bound, \
+                    which no known limit refuses.".to_owned();
+        }
+        (Some(SizeBasis::LowerBound), true) => {
+            "The message gives only a lower bound on the size, and this verdict holds only for that bound."
+        }
+        (Some(SizeBasis::RefusedBatch), false) => {
+            "The given size alone passes, so this answer is for the refused batch."
+        }
+        (Some(SizeBasis::Alone), true) => {
+            "A record also fails with a refused batch, and this verdict holds only for the given size alone."
+        }
+        _ => return verdict,
+    };
+    format!("{reservation} {verdict}")
+}
+
+/// Returns whether all limits are known, none is exceeded, and the batch is forwarded unchanged.
+fn is_plain_acceptance(case: &Case<'_>, prediction: &Prediction) -> bool {
+    let is_met = |row: &Row| row.is(CheckOutcome::Passes) || row.is(CheckOutcome::Memory);
+    prediction.rows.iter().all(is_met)
+        && prediction.forwarded == Some(prediction.record)
+        && case.facts.unseen.is_empty()
+        && !case.facts.lacks_rules
+}
+
+fn outcome(case: &Case<'_>, prediction: &Prediction) -> String {
     let (record, topic) = (&prediction.record, &case.question.topic);
     let what = match record.records {
         _ if prediction.is_of_small_records => "a full batch of small records".to_owned(),
@@ -92,11 +127,13 @@ fn refusal(case: &Case<'_>, prediction: &Prediction, first: &Row, what: &str) ->
         Some(Cure::Codec(_)) => write!(text, " The size is allowed, but {}.", first.check.note),
         _ if prediction.is_of_small_records => write!(text, " {NOT_SHRINKABLE}"),
         // An error about a whole batch may give only a bound, and does not show that its records are alike.
-        Some(Cure::Batches(..)) if !first.has_ticket && case.producer.skips_own_limits => write!(
-            text,
-            " This assumes {} bytes for each record, but the real ones may be much larger.",
-            grouped(record.record_bytes)
-        ),
+        Some(Cure::Batches(..)) if !first.has_ticket && case.question.producer.skips_own_limits => {
+            write!(
+                text,
+                " This assumes {} bytes for each record, but the real ones may be much larger.",
+                grouped(record.record_bytes)
+            )
+        }
         Some(Cure::Batches(..)) if !first.has_ticket => write!(
             text,
             " No single record is too large ({} bytes each), but their batch is.",
@@ -171,23 +208,19 @@ fn remark(check: &Check, record: &EstimatedRecord) -> Option<String> {
 }
 
 /// Renders the tables, which follow the verdict and the changes.
-pub(super) fn render(explanation: &Explanation) -> String {
+pub(super) fn render(answer: &Answer) -> String {
     let mut text = String::new();
-    let rule = match &explanation.rule {
+    let rule = match &answer.rule {
         Some(rule) => format!("rule \"{rule}\""),
         None => "no rule (the top-level limits apply)".to_owned(),
     };
-    let _ = writeln!(
-        text,
-        "{}: {rule}, action {}\n",
-        explanation.topic, explanation.action
-    );
-    write_limits(explanation, &mut text);
-    if let Some(record) = &explanation.record {
+    let _ = writeln!(text, "{}: {rule}, action {}\n", answer.topic, answer.action);
+    write_limits(answer, &mut text);
+    if let Some(record) = &answer.record {
         text.push('\n');
         write_sizes("A record", record, &mut text);
-        if let Some(after) = &explanation.after_offload {
-            match explanation.offloaded_records {
+        if let Some(after) = &answer.after_offload {
+            match answer.offloaded_records {
                 Some(offloaded) if offloaded < after.records => {
                     let what = format!(
                         "{} of {} values are replaced with tickets so that the batch fits; each other record",
@@ -200,10 +233,10 @@ pub(super) fn render(explanation: &Explanation) -> String {
             }
         }
         text.push('\n');
-        write_checks(explanation, &mut text);
-        write_remedy(explanation, &mut text);
+        write_checks(answer, &mut text);
+        write_remedy(answer, &mut text);
     }
-    for unseen in &explanation.unseen {
+    for unseen in &answer.unseen {
         let _ = writeln!(text, "\nincomplete: {}", unseen.what);
         if let Some(grant) = &unseen.grant {
             let _ = writeln!(text, "  grant: {grant}");
@@ -212,9 +245,9 @@ pub(super) fn render(explanation: &Explanation) -> String {
     text
 }
 
-fn write_limits(explanation: &Explanation, text: &mut String) {
+fn write_limits(answer: &Answer, text: &mut String) {
     let mut rows = vec![row(["GATE", "LIMIT", "SOURCE", "CHOSEN FROM"])];
-    for limit in &explanation.limits {
+    for limit in &answer.limits {
         let value = match limit.limit_bytes {
             Some(bytes) => grouped(bytes),
             None if limit.source.is_some() => "none".to_owned(),
@@ -264,7 +297,7 @@ fn write_sizes(what: &str, record: &EstimatedRecord, text: &mut String) {
     };
 }
 
-fn write_checks(explanation: &Explanation, text: &mut String) {
+fn write_checks(answer: &Answer, text: &mut String) {
     let mut rows = vec![row([
         "WHO",
         "COMPARES WITH",
@@ -274,7 +307,7 @@ fn write_checks(explanation: &Explanation, text: &mut String) {
         "OUTCOME",
         "",
     ])];
-    rows.extend(explanation.checks.iter().map(|check| {
+    rows.extend(answer.checks.iter().map(|check| {
         row([
             check.by.label(),
             &check.what,
@@ -288,9 +321,9 @@ fn write_checks(explanation: &Explanation, text: &mut String) {
     text.push_str(&table(&rows));
 }
 
-fn write_remedy(explanation: &Explanation, text: &mut String) {
+fn write_remedy(answer: &Answer, text: &mut String) {
     text.push_str("\nCheck these in order:\n");
-    for (number, advice) in (1..).zip(&explanation.remedy) {
+    for (number, advice) in (1..).zip(&answer.remedy) {
         let step = advice.step.replace(Step::Members.label(), "family members");
         let is_shown = advice.state != AdviceState::Change;
         let words = if is_shown {

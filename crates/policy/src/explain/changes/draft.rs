@@ -13,7 +13,7 @@ use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LIMITS};
 
 use super::plan::NewRule;
 use super::{Change, Cure, Plan, REQUEST_MARGIN_BYTES, RuleKey, Step, Target, TopicKey};
-use crate::explain::case::{Case, Producer};
+use crate::explain::case::Case;
 use crate::explain::checks::CheckOutcome::{Diverts, MayRefuse, Offloads, Refuses, Unknown};
 use crate::explain::checks::{Party, Prediction, predict};
 use crate::explain::full_batch::FullBatch;
@@ -36,19 +36,13 @@ pub(in crate::explain) struct Solution {
 }
 
 /// Finds the changes for a case, of which `first` is the prediction.
-pub(in crate::explain) fn solve(
-    case: &Case<'_>,
-    first: &Prediction,
-    topic_facts: &dyn Fn(&str) -> Option<TopicFacts>,
-) -> Solution {
+pub(in crate::explain) fn solve(case: &Case<'_>, first: &Prediction) -> Solution {
     let needs = case.needs();
     let is_refused = first.refusal().is_some();
     let total = first.obstacles().find(|row| row.is_total());
     let mut draft = Draft {
         original: case,
-        topic_facts,
         question: case.question.clone(),
-        producer: case.producer.clone(),
         config: case.facts.config.clone(),
         plan: Plan {
             has_batch_limits: case.own.is_some(),
@@ -152,9 +146,7 @@ pub(in crate::explain) fn solve(
 /// A copy of the producer's, sizegate's and the cluster's settings.
 struct Draft<'a> {
     original: &'a Case<'a>,
-    topic_facts: &'a dyn Fn(&str) -> Option<TopicFacts>,
     question: Question,
-    producer: Producer,
     config: Config,
     plan: Plan,
     /// The producer's raised limit, which its batches of small records may reach too.
@@ -184,21 +176,15 @@ impl Draft<'_> {
                 broker.socket_request_max_bytes = Some(Setting::of(*bytes, SettingSource::Static));
             }
         }
-        let topic = self.topic(&self.question.topic);
         let changed = ExplainInputs {
             config: &self.config,
             policy: compiled.as_ref().unwrap_or(facts.policy),
-            topic: topic.as_ref(),
+            topics: &|name| self.topic(name),
             brokers: &brokers,
-            batch_limit_of: &|name| Some(self.topic(name)?.batch_limit()?.0),
+            lacks_rules: facts.lacks_rules,
             unseen: facts.unseen.clone(),
         };
-        read(&Case::new(
-            &self.question,
-            &self.producer,
-            &changed,
-            self.topic_facts,
-        ))
+        read(&Case::new(&self.question, &changed))
     }
 
     fn topic(&self, name: &str) -> Option<TopicFacts> {
@@ -208,7 +194,7 @@ impl Draft<'_> {
                 SettingSource::Topic,
             ))
         };
-        let mut topic = (self.topic_facts)(name).or_else(|| {
+        let mut topic = (self.original.facts.topics)(name).or_else(|| {
             let max_message_bytes = Some(planned(Target::NewTopic(name.to_owned()))?);
             Some(TopicFacts {
                 max_message_bytes,
@@ -287,7 +273,7 @@ impl Draft<'_> {
                 self.plan.add(Cure::Batches(bytes, records.into()));
             }
             Cure::Codec(codec) => {
-                self.producer.compression = Some(Codec::label(codec).to_owned());
+                self.question.producer.compression = Some(Codec::label(codec).to_owned());
                 self.question.compressed_bytes = None;
                 self.plan.add(cure);
             }

@@ -10,8 +10,8 @@ use crate::explain::clients::{client_limit, label_of};
 use crate::explain::record::{BATCH_HEADER_BYTES, smallest};
 use crate::explain::{EstimatedRecord, Producer, Question};
 
-/// Returns the question about the record in the message, and its producer. The fields of `given` take precedence.
-pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
+/// Returns the question about the record in the message. The fields of `given` take precedence.
+pub(super) fn derive(found: &Found, given: &Question) -> Question {
     let text = |fact| found.text(fact).map(str::to_owned);
     let mut question = given.clone();
     if question.topic.is_empty() {
@@ -37,7 +37,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
         .max_request_size
         .or(found.number(Fact::Limit).filter(|_| is_suspect));
     let refused_batch_bytes = found.refused_batch_bytes().filter(|_| !given.has_sizes());
-    let producer = Producer {
+    question.producer = Producer {
         compression: text(Fact::Codec),
         idempotent: is_idempotent(found),
         software: found.software().map(str::to_owned),
@@ -48,7 +48,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> (Question, Producer) {
         refused_batch_bytes,
         refused_batch_records: refused_batch_bytes.and(found.number(Fact::Records)),
     };
-    (question, producer)
+    question
 }
 
 /// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message

@@ -60,7 +60,7 @@ fn every_limit_on_a_batch_rises_to_the_producers_limit() {
         ] {
             assert!(value(&answer, kind, key) >= producer_bytes, "{answer:?}");
         }
-        let (verdict, producer) = (&answer.explanation.verdict, &answer.changes[2]);
+        let (verdict, producer) = (&answer.verdict, &answer.changes[2]);
         assert!(
             verdict.contains("batches of small records") && !verdict.contains(NO_LATER_CHECK),
             "{verdict}"
@@ -88,10 +88,7 @@ fn other_clients_change_only_their_own_limit() {
     ] {
         let answer = answered(&yaml, vec![topic("orders")], 100 * MIB, &large(client));
         assert_eq!(kinds(&answer), ["producer"], "{client}");
-        assert!(
-            answer.explanation.verdict.contains(NO_LATER_CHECK),
-            "{answer:?}"
-        );
+        assert!(answer.verdict.contains(NO_LATER_CHECK), "{answer:?}");
         assert!(!answer.changes[0].text.contains("of its own"), "{answer:?}");
     }
 }
@@ -111,11 +108,7 @@ fn no_later_check_refuses_only_if_the_full_batch_fits_to_the_byte() {
     // A record with a one-byte value takes at most ten bytes, so a full batch is within ten bytes of the producer's limit.
     for (bytes, fits) in [(producer_bytes - 11, false), (producer_bytes, true)] {
         let answer = explain(bytes);
-        assert_eq!(
-            answer.explanation.verdict.contains(NO_LATER_CHECK),
-            fits,
-            "{answer:?}"
-        );
+        assert_eq!(answer.verdict.contains(NO_LATER_CHECK), fits, "{answer:?}");
         assert_eq!(kinds(&answer) == ["producer"], fits, "{answer:?}");
     }
 }
@@ -205,10 +198,7 @@ fn a_limit_that_is_already_raised_counts() {
         100 * MIB,
         &question,
     );
-    assert_eq!(
-        (offloaded.explanation.passes, kinds(&offloaded).len()),
-        (Some(true), 0)
-    );
+    assert_eq!((offloaded.passes, kinds(&offloaded).len()), (Some(true), 0));
     assert!(
         offloaded.notes.concat().contains("a producer of its own"),
         "{offloaded:?}"

@@ -446,7 +446,7 @@ fn explain_diagnoses_the_cases_from_public_reports() {
     for case in cases {
         let answer = answered(case.yaml, case.topics, 50_000_000, &case.question);
         let mut text = Vec::from_iter(answer.details().split_whitespace()).join(" ");
-        let found = answer.explanation;
+        let found = answer;
         // The page and the JSON output also show the advice that the changes replace in the text.
         for advice in &found.remedy {
             text += &format!(

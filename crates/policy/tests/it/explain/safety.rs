@@ -150,7 +150,7 @@ fn a_member_is_explained_with_the_rule_that_it_inherits() {
         SOCKET_BYTES,
         &question,
     );
-    assert_eq!(answer.explanation.rule.as_deref(), Some("main"));
+    assert_eq!(answer.rule.as_deref(), Some("main"));
     assert!(
         answer.changes.is_empty(),
         "an inherited limit refuses nothing"

@@ -183,8 +183,7 @@ impl Mixed {
                     .is_some_and(|limit| limit.abs_diff(check.size_bytes) < limit / 20)
         };
         if !answers.iter().all(is_certain)
-            || (self.large.codec != Codec::None
-                && answers[0].explanation.checks.iter().any(is_borderline))
+            || (self.large.codec != Codec::None && answers[0].checks.iter().any(is_borderline))
             || self.large.config.to_string().contains("ratio")
         {
             return;
