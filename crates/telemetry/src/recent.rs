@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use sizegate_protocol::count::Count;
 use sizegate_protocol::text::{as_rfc3339, first_chars};
-use sizegate_protocol::vocabulary::{Action, Gate, MAX_TOPIC_NAME_BYTES};
+use sizegate_protocol::vocabulary::{Action, Field, Gate, MAX_TOPIC_NAME_BYTES};
 
 use crate::refusal_entry::RefusalEntry;
 
@@ -143,13 +143,17 @@ impl Group {
 }
 
 impl Recent {
-    pub(crate) fn add(&self, refused: &RefusalEntry, collateral_records: u64) {
+    pub(crate) fn add(&self, refused: &RefusalEntry) {
         let (key, at, id, software) = Key::of(refused);
-        let [diverted_records, stops] =
-            ["diverted_records", "producer_stops"].map(|field| match refused {
-                RefusalEntry::Sizegate(refusal) => refusal.suffix_count(field),
-                RefusalEntry::Broker(_) => 0,
-            });
+        let [collateral_records, diverted_records, stops] = [
+            Field::CollateralRecords,
+            Field::DivertedRecords,
+            Field::ProducerStops,
+        ]
+        .map(|field| match refused {
+            RefusalEntry::Sizegate(refusal) => refusal.suffix.number(field).unwrap_or(0),
+            RefusalEntry::Broker(_) => 0,
+        });
         let minute = minute_of(at);
         let mut groups = self.0.lock();
         if !groups.contains_key(&key) && groups.len() >= MAX_GROUPS {
@@ -280,7 +284,7 @@ mod tests {
             client_id: client_id.into(),
             ..example()
         }));
-        recent.add(&refusal, 0);
+        recent.add(&refusal);
     }
 
     #[test]
@@ -342,20 +346,18 @@ mod tests {
     #[test]
     fn diverted_records_and_stopped_producers_are_read_only_from_the_suffix() {
         let recent = Recent::default();
-        for (text, expected) in [
-            (
-                "A diverted_records=9 producer_stops=1 remedy. [gate=record id=1]",
-                (0, false),
-            ),
-            (
-                "Text. [gate=record diverted_records=2 producer_stops=1 id=2]",
-                (2, true),
-            ),
-            ("Text. [gate=record diverted_records=3 id=3]", (5, true)),
+        for (diverted, stops, expected) in [
+            (None, None, (0, false)),
+            (Some(2), Some(1), (2, true)),
+            (Some(3), None, (5, true)),
         ] {
             let mut refusal = crate::refusal_entry::example();
-            refusal.text = text.to_owned();
-            recent.add(&RefusalEntry::Sizegate(refusal.into()), 0);
+            refusal.text = "A diverted_records=9 producer_stops=1 remedy.".to_owned();
+            refusal
+                .suffix
+                .add_number(Field::DivertedRecords, diverted)
+                .add_number(Field::ProducerStops, stops);
+            recent.add(&RefusalEntry::Sizegate(refusal.into()));
             let group = &recent.groups(UNIX_EPOCH)[0];
             assert_eq!((group.diverted_records, group.producer_stops), expected);
         }

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use serde::{Serialize, Serializer};
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Codec, Fields, Gate, LimitSource};
 
 /// The maximum length of a stored text, which only bounds the memory. A refusal normally fits into 1,024 bytes, but it always
 /// keeps its limits, consequences and fields. This leaves room for about 40 exceeded limits.
@@ -68,20 +68,16 @@ pub struct RefusalRecord {
     pub record: Option<u32>,
     /// The record's key, in the form that `refusals.record_key` allows.
     pub record_key: Option<String>,
+    /// The bracketed suffix of `text`.
+    #[serde(skip)]
+    pub suffix: Fields,
 }
 
 impl RefusalRecord {
     /// Returns the text without its bracketed suffix, whose values the log has as separate fields.
     pub fn sentence(&self) -> &str {
-        let tail = self.text.rsplit_once(" [gate=");
-        tail.map_or(&self.text, |(sentence, _)| sentence)
-    }
-
-    /// Returns a count that only the bracketed suffix carries, or 0 if it is absent.
-    pub(crate) fn suffix_count(&self, field: &str) -> u64 {
-        let (_, suffix) = self.text.rsplit_once(" [gate=").unwrap_or_default();
-        let count = |pair: &str| pair.strip_prefix(field)?.strip_prefix('=')?.parse().ok();
-        suffix.rsplit(' ').find_map(count).unwrap_or(0)
+        let sentence = self.text.strip_suffix(&format!(" {}", self.suffix));
+        sentence.unwrap_or(&self.text)
     }
 
     pub(crate) fn fields(&mut self) -> [&mut String; 5] {
@@ -238,6 +234,13 @@ impl RefusalEntry {
 
 #[cfg(test)]
 pub(crate) fn example() -> RefusalRecord {
+    use sizegate_protocol::vocabulary::Field;
+    let mut suffix = Fields::default();
+    suffix
+        .add(Field::Gate, Gate::Record)
+        .add_number(Field::SizeBytes, 70_112)
+        .add_number(Field::LimitBytes, 65_536)
+        .add(Field::Id, "7f3a9c");
     RefusalRecord {
         id: "7f3a9c".into(),
         at: SystemTime::UNIX_EPOCH,
@@ -266,5 +269,6 @@ pub(crate) fn example() -> RefusalRecord {
         records: Some(12),
         record: Some(3),
         record_key: None,
+        suffix,
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sizegate_protocol::text::{counted, grouped};
-use sizegate_protocol::vocabulary::{Action, Codec, Gate};
+use sizegate_protocol::vocabulary::{Action, Codec, Field, Gate, Note};
 
 use super::builder::RefusalBuilder;
 use super::cost::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN};
@@ -20,7 +20,7 @@ pub(crate) const EXEMPT_MEMBER: &str =
 /// The smallest `message.max.bytes` that librdkafka accepts.
 const MIN_CLIENT_LIMIT_BYTES: u64 = 1_000;
 
-/// The reason why no action helps a message set. `explain` recognises such a refusal by these words.
+/// The reason why no action helps a message set.
 const OLD_FORMAT: &str =
     "The client writes the record format from before Kafka 0.11, which sizegate cannot rewrite.";
 
@@ -47,8 +47,17 @@ pub enum RefusalNote {
     ProducerStops(bool),
     /// The batch has the record format from before Kafka 0.11.
     OldFormat,
-    /// The rule diverts, but did not for this reason, which completes "Nothing was diverted, because …".
-    NotDiverted(String),
+    /// The rule diverts, but did not this time.
+    NotDiverted {
+        /// The words that complete "Nothing was diverted, because …".
+        reason: String,
+        /// The kind of reason.
+        kind: Note,
+        /// The side topic, if it must be created or enlarged.
+        side_topic: Option<Arc<str>>,
+        /// The `max.message.bytes` that an existing side topic needs.
+        needed_bytes: Option<u64>,
+    },
     /// The side topic could not be checked in time for an observed batch.
     SideTopicUnchecked,
     /// This many records went to the rule's side topic.
@@ -85,6 +94,7 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, message: &mut Message) {
     let side_topic = refusal.policy.and_then(|it| it.side_topic.as_deref());
     let side_topic = message.topic(side_topic.unwrap_or_default());
     for note in &refusal.notes {
+        add_fields(note, refusal.library, message);
         let (role, text) = match note {
             RefusalNote::BatchFails(records) => {
                 let including = if refusal.is_record_at_fault() {
@@ -143,7 +153,7 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, message: &mut Message) {
                 (Role::Transaction, format!("The whole transaction {fails}."))
             }
             RefusalNote::OldFormat => (Role::Rewriting, OLD_FORMAT.to_owned()),
-            RefusalNote::NotDiverted(reason) => {
+            RefusalNote::NotDiverted { reason, .. } => {
                 let was = tense("was", "would be");
                 (
                     Role::Rewriting,
@@ -194,6 +204,46 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, message: &mut Message) {
     }
 }
 
+/// Adds the facts of a note to the fields.
+fn add_fields(note: &RefusalNote, library: Option<Library>, message: &mut Message) {
+    let Message { details, notes, .. } = message;
+    let mut about_client = |field, count| {
+        details.add_number(field, count);
+        if let Some(library) = library {
+            details.add(Field::Library, library.label());
+        }
+    };
+    match note {
+        RefusalNote::BatchFails(records) | RefusalNote::LaterRecordsFail(records) => {
+            about_client(Field::CollateralRecords, *records);
+        }
+        RefusalNote::WaitingRecordsFail => about_client(Field::ProducerStops, 1),
+        RefusalNote::ProducerStops(_) => {
+            about_client(Field::ProducerStops, 1);
+            notes.insert(Note::Sequenced);
+        }
+        RefusalNote::TransactionFails => _ = details.add_number(Field::ProducerStops, 1),
+        RefusalNote::Diverted(records @ 1..) => {
+            _ = details.add_number(Field::DivertedRecords, *records)
+        }
+        RefusalNote::NotDiverted {
+            kind,
+            side_topic,
+            needed_bytes,
+            ..
+        } => {
+            notes.extend([Note::NotDiverted, *kind]);
+            details.add_number(Field::SideTopicBytes, *needed_bytes);
+            if let Some(topic) = side_topic {
+                details.add(Field::SideTopic, topic);
+            }
+        }
+        RefusalNote::OldFormat => _ = notes.insert(Note::OldFormat),
+        RefusalNote::Exempt => _ = notes.insert(Note::Exempt),
+        _ => {}
+    }
+}
+
 /// Describes a diversion. The broker has acknowledged only the copies so far.
 fn describe_diversion(records: u64, side_topic: &str, has_placeholders: bool) -> String {
     let placeholders = if has_placeholders {
@@ -214,12 +264,14 @@ fn advise_protection(refusal: &RefusalBuilder<'_>, action: Option<Action>, messa
     if !refusal.is_record_at_fault() {
         if action == Some(Action::Divert) && matches!(limit.gate, Gate::Batch | Gate::Uncompressed)
         {
+            message.notes.insert(Note::Divertible);
             let text = "To keep the batch's records, use action: divert, which divides the batch.";
             message.push(Role::Protection, format!("{text} {UNTIL_REDRIVEN}"));
         }
         return;
     }
     if action == Some(Action::Divert) {
+        message.notes.insert(Note::Divertible);
         let text = "sizegate check --cluster prints the command that creates the side topic.";
         message.push(Role::Prerequisite, text);
     }

@@ -7,7 +7,7 @@ use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES, Reco
 use sizegate_protocol::inspect::{RecordSummary, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Codec, Gate, Limit, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES, Size,
+    Codec, Field, Gate, Limit, LimitSource, MAX_MESSAGE_BYTES, SEGMENT_BYTES, Size,
 };
 
 use super::message::Message;
@@ -108,15 +108,27 @@ impl OtherLimits {
                 ),
             };
             last_member = member_of(limit).or(last_member);
-            // `explain` reads these two sizes, which it cannot derive from the others.
-            let size = match gate {
-                Gate::Key => format!("; the key has {}", grouped(size.bytes())),
-                Gate::Headers => format!("; the headers have {}", grouped(size.bytes())),
-                _ => String::new(),
+            // `explain` cannot derive these two sizes from the others.
+            let part = match gate {
+                Gate::Key => Some((Field::LargeKeyBytes, "the key has")),
+                Gate::Headers => Some((Field::LargeHeadersBytes, "the headers have")),
+                _ => None,
             };
+            let size = part.map_or_else(String::new, |(field, words)| {
+                message.details.add_number(field, size.bytes());
+                format!("; {words} {}", grouped(size.bytes()))
+            });
             phrases.push(format!("{setting} ({}{size})", grouped(limit.value)));
         }
         let last = phrases.pop()?;
+        let limits = || self.exceeded.iter().map(|it| &it.limit);
+        let mut gates = Vec::from_iter(limits().map(|limit| limit.gate.label()));
+        gates.dedup();
+        message.details.add(Field::AlsoGates, gates.join(","));
+        message.details.add_number(
+            Field::AlsoLimitBytes,
+            limits().map(|limit| limit.value).min(),
+        );
         let and = if phrases.is_empty() { "" } else { " and " };
         Some(format!(
             "It also exceeds {}{and}{last}.",

@@ -3,7 +3,7 @@
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    BATCHING_BYTES, Gate, LIMITS, Limit, LimitSource, MemberLimit, Size,
+    BATCHING_BYTES, Field, Gate, LIMITS, Limit, LimitSource, MemberLimit, Note, Size,
 };
 
 use super::builder::RefusalBuilder;
@@ -21,7 +21,7 @@ use crate::violation::{BatchFacts, Enforcement, Violation};
 const WOULD_OFFLOAD: &str =
     "In enforce mode, large values would be moved to the object store and replaced with tickets.";
 
-/// The words that refer to `explain`, which recognises such a refusal by them. Users paste a refusal into a shell between
+/// The words that refer to `explain`. Users paste a refusal into a shell between
 /// double quotes, so our text must have no backtick, `$` or `!`.
 const RUN_EXPLAIN: &str = "run sizegate explain --error with this message.";
 
@@ -125,6 +125,9 @@ pub(super) fn write_default(
         } else {
             "To allow this size, an administrator can"
         };
+        message
+            .notes
+            .extend(others.exceeded.is_empty().then_some(Note::Plan));
         message.push(Role::Pointer, format!("{purpose} {RUN_EXPLAIN}"));
     } else if advice.supplement.is_some() {
         message.short_supplement = Some(format!("Otherwise, {RUN_EXPLAIN}"));
@@ -336,13 +339,21 @@ fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool
     };
     let is_too_large = |note: &RefusalNote| matches!(note, RefusalNote::TooLargeToOffload(_));
     if notes.iter().any(is_too_large) {
+        message.notes.insert(Note::Memory);
         message.push(Role::Remedy, MAKE_ROOM_TO_OFFLOAD);
     } else if let Some(remedy) = for_small_records(violation, facts, refusal.library) {
+        message.notes.insert(Note::NotShrinkable);
         message.push(Role::Rewriting, NOT_SHRINKABLE);
         message.push(Role::Remedy, remedy);
     } else if let Some((part, record)) = part_besides_value(violation, facts) {
-        // `explain` needs the part's size. Other sentences or fields have it in the remaining cases.
-        if part == "key" && violation.record.is_none() {
+        if part != "key" {
+            message
+                .details
+                .add_number(Field::LargeHeadersBytes, record.headers_bytes);
+        } else if violation.record.is_none() {
+            message
+                .details
+                .add_number(Field::LargeKeyBytes, record.key_bytes);
             message.push(
                 Role::Detail,
                 format!("The key has {} bytes.", grouped(record.key_bytes)),

@@ -2,7 +2,9 @@
 
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::text::{counted, grouped};
-use sizegate_protocol::vocabulary::{Codec, Gate, LIMITS, Limit, LimitSource, MemberLimit, Size};
+use sizegate_protocol::vocabulary::{
+    Codec, Field, Gate, LIMITS, Limit, LimitSource, MemberLimit, Note, Size,
+};
 
 use super::builder::RefusalBuilder;
 use super::message::{Message, Role};
@@ -138,13 +140,19 @@ fn describe_content(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
     let hides_size =
         facts.records == 1 && facts.uncompressed.map(Size::bytes) > Some(facts.wire_bytes);
     if (hides_size || !others.outlasts_compression)
-        && let Some(text) = describe_compression(facts, limit, refusal.library)
+        && let Some(text) = describe_compression(facts, limit, refusal.library, message)
     {
         message.push(Role::Detail, text);
     }
     let largest = facts.largest.or(facts.seen);
     let blamed = largest.filter(|_| others.blames_largest).map(Cause::Record);
-    let text = match blamed.unwrap_or_else(|| cause(facts, violation)) {
+    let cause = blamed.unwrap_or_else(|| cause(facts, violation));
+    let (largest, note) = match cause {
+        Cause::Batch(largest) => (Some(largest.record_bytes), Some(Note::Total)),
+        Cause::Record(record) => (Some(record.record_bytes), None),
+        Cause::Unknown | Cause::OnlyRecord => (None, Some(Note::Unmeasured)),
+    };
+    let text = match cause {
         Cause::Batch(largest) => format!(
             "No single record is too large (the largest of {records} is {} bytes), but together they exceed the limit.",
             grouped(largest.record_bytes)
@@ -165,6 +173,8 @@ fn describe_content(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
         Cause::Unknown | Cause::OnlyRecord => "Not all records were measured.".to_owned(),
     };
     if facts.records > 1 {
+        message.details.add_number(Field::LargestBytes, largest);
+        message.notes.extend(note);
         message.push(Role::Cause, text);
     }
 }
@@ -193,6 +203,9 @@ fn describe_largest(
             grouped(facts.records.unsigned_abs().into()),
             grouped(largest.record_bytes)
         );
+        message
+            .details
+            .add_number(Field::LargestBytes, largest.record_bytes);
         message.push(Role::Cause, text);
     }
 }
@@ -202,13 +215,17 @@ fn describe_compression(
     facts: &BatchFacts,
     limit: &Limit,
     library: Option<Library>,
+    message: &mut Message,
 ) -> Option<String> {
     Some(match (facts.codec?, facts.uncompressed) {
         (Codec::None, _) => match library.filter(|library| library.compresses_what_shrinks()) {
-            Some(library) => format!(
-                "The batch is not compressed (codec=none): either compression is off, or {library} skipped it \
-                 because the data did not shrink."
-            ),
+            Some(library) => {
+                message.details.add(Field::Library, library.label());
+                format!(
+                    "The batch is not compressed (codec=none): either compression is off, or {library} skipped it because the \
+                     data did not shrink."
+                )
+            }
             None => "The batch is not compressed (codec=none).".to_owned(),
         },
         (codec, Some(size)) if is_inflated_by_codec(facts, limit) => format!(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use sizegate_config::Rule;
 use sizegate_protocol::text::grouped;
+use sizegate_protocol::vocabulary::{Field, Fields};
 use sizegate_protocol::vocabulary::{Gate, Limit, LimitSource, MAX_TOPIC_NAME_BYTES, Size};
 
 use super::breach::{Breach, BreachKind};
@@ -41,22 +42,21 @@ pub fn refusal(
         BreachKind::Below(bytes) | BreachKind::Above(bytes) => Some(bytes),
         BreachKind::NotAmong(_) | BreachKind::Unread | BreachKind::Illegible => None,
     };
+    let mut extra = Fields::default();
+    match &first.fault {
+        BreachKind::Below(_) => extra.add(Field::Bound, "min"),
+        BreachKind::Above(_) => extra.add(Field::Bound, "max"),
+        BreachKind::NotAmong(words) => extra.add(Field::Allow, words.replace(", ", ",")),
+        BreachKind::Unread => extra.add(Field::Reason, "unread"),
+        BreachKind::Illegible => extra.add(Field::Reason, "illegible"),
+    }
+    .add(Field::Rule, field_value(&rule.name, MAX_NAME_BYTES));
     let fields = TailFields {
         key: key_name(change, first.key),
         value: first.value.as_ref(),
         limit_bytes,
         source: LimitSource::Rule,
-        extra: format!(
-            "{} rule={}",
-            match &first.fault {
-                BreachKind::Below(_) => "bound=min".to_owned(),
-                BreachKind::Above(_) => "bound=max".to_owned(),
-                BreachKind::NotAmong(words) => format!("allow={}", words.replace(", ", ",")),
-                BreachKind::Unread => "reason=unread".to_owned(),
-                BreachKind::Illegible => "reason=illegible".to_owned(),
-            },
-            field_value(&rule.name, MAX_NAME_BYTES)
-        ),
+        extra,
     };
     Some(finish_refusal(
         id,
@@ -74,7 +74,7 @@ pub(crate) struct TailFields<'a> {
     pub(crate) limit_bytes: Option<u64>,
     pub(crate) source: LimitSource,
     /// Further `key=value` fields.
-    pub(crate) extra: String,
+    pub(crate) extra: Fields,
 }
 
 /// Adds the start of the message, such as `sizegate refused the configs of orders: `, followed by `problem`.
@@ -105,18 +105,17 @@ pub(crate) fn finish_refusal(
     fields: &TailFields<'_>,
     name: Arc<str>,
 ) -> Refusal {
-    let size = match fields.value {
-        Some(ConfigValue::Bytes(bytes)) => format!(" size_bytes={bytes}"),
-        Some(value) => format!(" value={}", field_value(&value.text(), MAX_VALUE_BYTES)),
-        None => String::new(),
+    let mut tail = Fields::default();
+    tail.add(Field::Gate, Gate::Config)
+        .add(Field::Key, fields.key);
+    match fields.value {
+        Some(ConfigValue::Bytes(bytes)) => tail.add_number(Field::SizeBytes, *bytes),
+        Some(value) => tail.add(Field::Value, field_value(&value.text(), MAX_VALUE_BYTES)),
+        None => &mut tail,
     };
-    let limit = fields
-        .limit_bytes
-        .map(|bytes| format!(" limit_bytes={bytes}"))
-        .unwrap_or_default();
     let (kind, of) = if change.is_broker {
         (
-            "broker",
+            Field::Broker,
             if change.name.is_empty() {
                 "all"
             } else {
@@ -124,17 +123,14 @@ pub(crate) fn finish_refusal(
             },
         )
     } else {
-        ("topic", &*change.name)
+        (Field::Topic, &*change.name)
     };
-    let tail = format!(
-        "[gate={} key={}{size}{limit} source={} {} {kind}={} id={id}]",
-        Gate::Config,
-        fields.key,
-        fields.source,
-        fields.extra,
-        field_value(of, MAX_TOPIC_NAME_BYTES),
-    );
-    let text = message.render(|_| tail.clone());
+    tail.add_number(Field::LimitBytes, fields.limit_bytes)
+        .add(Field::Source, fields.source)
+        .append(&fields.extra)
+        .add(kind, field_value(of, MAX_TOPIC_NAME_BYTES))
+        .add(Field::Id, &id);
+    let (text, _) = message.render(|_| &tail);
     Refusal {
         id,
         place: TopicPartition {
@@ -164,6 +160,7 @@ pub(crate) fn finish_refusal(
         },
         facts: None,
         text,
+        fields: tail,
     }
 }
 

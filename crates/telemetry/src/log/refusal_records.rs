@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use sizegate_protocol::text::{first_chars, rfc3339};
-use sizegate_protocol::vocabulary::{Action, Gate, MAX_TOPIC_NAME_BYTES};
+use sizegate_protocol::vocabulary::{Action, Field, Gate, MAX_TOPIC_NAME_BYTES};
 use tracing::warn;
 
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
@@ -198,10 +198,12 @@ fn refusal_json(refusal: &RefusalRecord) -> Value {
         "partition": refusal.partition,
         "batch_bytes": refusal.batch_bytes,
         "uncompressed_bytes": refusal.uncompressed_bytes,
+        "uncompressed_at_least_bytes": refusal.suffix.number(Field::UncompressedAtLeastBytes),
         "codec": refusal.codec.map(|codec| codec.label()),
         "records": refusal.records,
         "record": refusal.record,
         "record_key": refusal.record_key,
+        "details": refusal.suffix.details(),
         "id": refusal.id,
         "client_id": refusal.client_id,
         "software": refusal.software,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::LimitSource;
+use sizegate_protocol::vocabulary::{Field, Fields};
 
 use super::{GapKind, OpenedGap, TopicChange};
 use crate::libraries::batching::{BATCHING_LIMIT_BYTES, may_lower_to};
@@ -70,15 +71,16 @@ pub fn refusal(
             (text, key, ConfigValue::Bytes(value), Some(limit))
         }
     };
+    let mut extra = Fields::default();
+    extra
+        .add(if is_main { Field::Member } else { Field::Main }, other)
+        .add_number(Field::HeadroomBytes, headroom_bytes);
     let fields = TailFields {
         key: key_name(change, key),
         value: Some(&value),
         limit_bytes,
         source: LimitSource::Family,
-        extra: format!(
-            "{}={other} headroom_bytes={headroom_bytes}",
-            if is_main { "member" } else { "main" }
-        ),
+        extra,
     };
     state_violation(&mut message, enforcement, change, &text.problem);
     message.push(Role::Remedy, text.remedy);

@@ -15,14 +15,6 @@ use crate::produce::state::{Diverted, Measured};
 use crate::report::Report;
 use crate::topics::TopicHandle;
 
-/// The effect of a refusal on its producer.
-#[derive(Debug, Default)]
-pub(super) struct Cost {
-    /// The number of records that fail with the batch, other than the first that is too large.
-    pub collateral: u64,
-    pub notes: Vec<RefusalNote>,
-}
-
 impl Evaluator {
     /// Counts the records of a batch that is or would be refused with `error_code`, and returns what its client loses.
     pub(super) fn count_cost(
@@ -32,7 +24,7 @@ impl Evaluator {
         enforcement: Enforcement,
         error_code: i16,
         client: &ClientInfo,
-    ) -> Cost {
+    ) -> Vec<RefusalNote> {
         let Measured {
             topic,
             facts,
@@ -40,7 +32,7 @@ impl Evaluator {
             ..
         } = measured;
         if self.acks().client_waits() && is_retriable(error_code) {
-            return Cost::default();
+            return Vec::new();
         }
         let may_split = self.acks().client_waits() && error_code == MESSAGE_TOO_LARGE;
         // An idempotent kafka-python 3 splits the batch, but delivers only the records before the oversized one.
@@ -78,7 +70,7 @@ impl Evaluator {
         }
         notes.extend(failed_transaction(measured, violation, error_code, client));
         notes.extend((header.magic != 2).then_some(RefusalNote::OldFormat));
-        Cost { collateral, notes }
+        notes
     }
 
     /// Counts and reports a batch whose oversized records are in the side topic.
@@ -118,7 +110,6 @@ impl Evaluator {
             error_code: 0,
             is_loop: false,
             key: diverted.key.clone(),
-            collateral: 0,
         };
         self.shared.report_batch(&refusal, report, client);
     }

@@ -13,7 +13,7 @@ use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
-use super::cost::{Cost, failed_transaction};
+use super::cost::failed_transaction;
 use super::message::Subject;
 use crate::client::ClientInfo;
 use crate::cpu::{with_inline_allowance, with_scratch};
@@ -83,15 +83,14 @@ impl Evaluator {
         );
         let refusal = (self.message(id, Enforcement::Refused, violation, subject))
             .notes(self.batch_notes(measured))
-            .notes(obstacle.map(|reason| RefusalNote::NotDiverted(reason.to_string())))
-            .notes(cost.notes)
+            .notes(obstacle.map(|reason| reason.note()))
+            .notes(cost)
             .build();
         let report = Report {
             action: Action::Reject,
             error_code,
             is_loop,
             key,
-            collateral: cost.collateral,
         };
         self.shared.report_batch(&refusal, report, client);
         PartitionResult::refused(partition, error_code, refusal.text, flagged)
@@ -137,13 +136,10 @@ impl Evaluator {
                     self.count_cost(measured, &violation, enforcement, error_code, client)
                 }
                 // The first violation has counted the records, but splitting the batch may have cured only that one.
-                Enforcement::AlsoObserved if !topic.policy.is_inherited(&violation) => Cost {
-                    collateral: 0,
-                    notes: Vec::from_iter(failed_transaction(
-                        measured, &violation, error_code, client,
-                    )),
-                },
-                _ => Cost::default(),
+                Enforcement::AlsoObserved if !topic.policy.is_inherited(&violation) => {
+                    Vec::from_iter(failed_transaction(measured, &violation, error_code, client))
+                }
+                _ => Vec::new(),
             };
             let (id, subject) = (
                 self.shared.next_refusal_id(),
@@ -152,7 +148,7 @@ impl Evaluator {
             let refusal = (self.message(id, enforcement, violation, subject))
                 .notes(self.batch_notes(measured))
                 .notes(note.clone().filter(|_| !is_additional))
-                .notes(cost.notes)
+                .notes(cost)
                 .build();
             if is_additional {
                 self.shared.report_additional(&refusal, key, client);
@@ -163,7 +159,6 @@ impl Evaluator {
                 error_code: 0,
                 is_loop: false,
                 key,
-                collateral: cost.collateral,
             };
             self.shared.report_batch(&refusal, report, client);
         }
@@ -302,7 +297,7 @@ fn predict_diversion(measured: &Measured, violation: &Violation) -> (bool, Optio
             is_record_at_fault(violation, &measured.facts),
             Some(RefusalNote::SideTopicUnchecked),
         ),
-        (Some(reason), _) => (false, Some(RefusalNote::NotDiverted(reason.to_string()))),
+        (Some(reason), _) => (false, Some(reason.note())),
     }
 }
 

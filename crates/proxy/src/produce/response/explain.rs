@@ -8,7 +8,7 @@ use sizegate_protocol::error_code::{
     DUPLICATE_SEQUENCE_NUMBER, INVALID_RECORD, RECORD_LIST_TOO_LARGE, is_retriable,
 };
 use sizegate_protocol::text::{grouped, printable};
-use sizegate_protocol::vocabulary::{Codec, CompressionType, Gate};
+use sizegate_protocol::vocabulary::{Codec, CompressionType, Field, Fields, Gate, Note};
 use sizegate_protocol::wire::produce_response::ProduceResponse;
 use sizegate_protocol::wire::{Malformed, produce};
 use sizegate_telemetry::BrokerRefusal;
@@ -18,7 +18,7 @@ use crate::client::ClientInfo;
 use crate::shared::Shared;
 use crate::topics::TopicHandle;
 
-/// The words by which `explain` recognises a message set.
+/// The name of a message set's format.
 const OLD_FORMAT: &str = "the record format from before Kafka 0.11";
 
 /// The connection whose responses are explained.
@@ -131,7 +131,12 @@ impl Explainer<'_> {
 
     /// Returns the explanation, or `None` if the error may not be about size: INVALID_RECORD (87) has many causes.
     fn explanation(&self, error_code: i16, sent: &SentBatch) -> Option<String> {
-        let (cause, remedy) = cause(error_code, sent, self.client.library(), &|| {
+        let Cause {
+            cause,
+            remedy,
+            limit_bytes,
+            is_recompressed,
+        } = cause(error_code, sent, self.client.library(), &|| {
             self.no_limit(&sent.topic)
         })?;
         let SentBatch {
@@ -144,20 +149,31 @@ impl Explainer<'_> {
             ..
         } = sent;
         let codec = codec.map_or("unknown", Codec::label);
-        let (size, size_tail) = match *uncompressed {
-            _ if codec == Codec::None.label() => Default::default(),
-            // A lower bound below the wire size adds no information.
-            Some(Size::AtLeast(bytes)) if bytes < *wire_bytes => Default::default(),
-            None => Default::default(),
-            Some(Size::Exact(bytes)) => (
-                format!(", {} uncompressed", grouped(bytes)),
-                format!(" uncompressed_bytes={bytes}"),
-            ),
-            Some(Size::AtLeast(bytes)) => (
-                format!(", at least {} uncompressed", grouped(bytes)),
-                format!(" uncompressed_at_least_bytes={bytes}"),
-            ),
+        // A lower bound below the wire size adds no information.
+        let is_weak = |size: &Size| matches!(size, Size::AtLeast(bytes) if bytes < wire_bytes);
+        let uncompressed =
+            uncompressed.filter(|size| codec != Codec::None.label() && !is_weak(size));
+        let size = match uncompressed {
+            Some(Size::Exact(bytes)) => format!(", {} uncompressed", grouped(bytes)),
+            Some(Size::AtLeast(bytes)) => format!(", at least {} uncompressed", grouped(bytes)),
+            None => String::new(),
         };
+        let notes = [
+            is_recompressed.then_some(Note::Recompressed),
+            sent.is_old_format.then_some(Note::OldFormat),
+        ];
+        let mut fields = Fields::default();
+        fields
+            .add(Field::RefusedBy, "broker")
+            .add(Field::Code, error_code)
+            .add(Field::Topic, &topic.name)
+            .add(Field::Partition, partition)
+            .add_number(Field::BatchBytes, *wire_bytes)
+            .add_uncompressed(uncompressed)
+            .add(Field::Codec, codec)
+            .add(Field::Records, records)
+            .add_number(Field::LimitBytes, limit_bytes)
+            .add_notes(notes.into_iter().flatten());
         let (batch, bytes) = (describe_batch(*records), grouped(*wire_bytes));
         let measured = match (sent.is_old_format, sent.codec) {
             (false, _) => format!("{batch} is {bytes} bytes on the wire"),
@@ -168,9 +184,8 @@ impl Explainer<'_> {
         };
         Some(format!(
             "sizegate forwarded a batch for {}-{partition}, but the broker refused it: {measured} \
-             (codec={codec}{size}); {cause}. {remedy} [refused_by=broker code={error_code} topic={} \
-             partition={partition} batch_bytes={wire_bytes}{size_tail} codec={codec} records={records}]",
-            topic.name, topic.name,
+             (codec={codec}{size}); {cause}. {remedy} {fields}",
+            topic.name,
         ))
     }
 
@@ -197,27 +212,50 @@ impl Explainer<'_> {
     }
 }
 
-/// Returns the most likely cause of a broker's refusal and its remedy, or `None` if it may not be a limit. `no_limit`
+/// The most likely cause of a broker's refusal.
+struct Cause {
+    cause: String,
+    remedy: String,
+    /// The limit that the cause names, unless it may be out of date.
+    limit_bytes: Option<u64>,
+    /// Whether the topic stores the batch with another codec.
+    is_recompressed: bool,
+}
+
+impl Cause {
+    const fn new(cause: String, remedy: String, limit_bytes: Option<u64>) -> Self {
+        Self {
+            cause,
+            remedy,
+            limit_bytes,
+            is_recompressed: false,
+        }
+    }
+}
+
+/// Returns the most likely cause of a broker's refusal, or `None` if it may not be a limit. `no_limit`
 /// explains why no limit is known.
 fn cause(
     error_code: i16,
     sent: &SentBatch,
     library: Option<Library>,
     no_limit: &dyn Fn() -> String,
-) -> Option<(String, String)> {
+) -> Option<Cause> {
     let topic = &sent.topic;
     let learned = topic.known.as_ref().and_then(|known| known.learned());
     if error_code == INVALID_RECORD {
         let limit = learned?.max_decompressed_message_bytes?.bytes;
-        return Some((
+        return Some(Cause::new(
             too_large_decompressed(sent, limit)?,
             less(sent, library, None),
+            Some(limit),
         ));
     }
     if error_code == RECORD_LIST_TOO_LARGE {
-        return Some((
+        return Some(Cause::new(
             "the batch does not fit into one segment (segment.bytes)".to_owned(),
             less(sent, library, Some("raise the topic's segment.bytes")),
+            None,
         ));
     }
     let limit = topic.own_limit();
@@ -228,16 +266,14 @@ fn cause(
     // If the batch exceeded the limit as it was sent, that is a better explanation than recompression.
     let was_over = limit.is_some_and(|limit| sent.wire_bytes > limit.value);
     if let Some(codec) = stored.filter(|codec| sent.codec != Some(*codec) && !was_over) {
-        return Some((
-            stored_too_large(codec, sent, limit.map(|limit| limit.value)),
-            less(
-                sent,
-                library,
-                Some(
-                    "set compression.type=producer on the topic, which needs more storage unless producers compress",
-                ),
-            ),
-        ));
+        let limit_bytes = limit.map(|limit| limit.value);
+        let or = "set compression.type=producer on the topic, which needs more storage unless producers compress";
+        return Some(Cause {
+            cause: stored_too_large(codec, sent, limit_bytes),
+            remedy: less(sent, library, Some(or)),
+            limit_bytes,
+            is_recompressed: true,
+        });
     }
     let cause = match limit {
         _ if !topic.policy.inherits => no_limit(),
@@ -261,7 +297,11 @@ fn cause(
         None => no_limit(),
     };
     let raise = || less(sent, library, Some("raise the topic's max.message.bytes"));
-    Some((cause, room(sent, library).unwrap_or_else(raise)))
+    Some(Cause::new(
+        cause,
+        room(sent, library).unwrap_or_else(raise),
+        None,
+    ))
 }
 
 /// Returns the advice to make room for the producer's batches, if smaller ones would end the offloading of its topic.

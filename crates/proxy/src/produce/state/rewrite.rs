@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sizegate_config::Decode;
-use sizegate_policy::{BatchFacts, PLACEHOLDER_CONDITION, TopicPolicy, Violation};
+use sizegate_policy::{BatchFacts, PLACEHOLDER_CONDITION, RefusalNote, TopicPolicy, Violation};
+use sizegate_protocol::vocabulary::Note;
 use sizegate_store::{Failure, NewObject};
 use sizegate_ticket::TicketVerifyError;
 
@@ -222,4 +223,37 @@ pub(crate) enum DivertError {
     /// A retry by the client may succeed.
     #[error("the side topic could not be written in time ({0}); retry the request")]
     Transient(String),
+}
+
+impl DivertError {
+    /// Returns the note that tells the producer about this error.
+    pub(crate) fn note(&self) -> RefusalNote {
+        let (kind, side_topic, needed_bytes) = match self {
+            Self::Sequenced
+            | Self::Framed
+            | Self::Transactional
+            | Self::MayBeCompacted
+            | Self::Indivisible => (Note::Sequenced, None, None),
+            Self::Missing(topic) => (Note::SideFailed, Some(topic), None),
+            Self::TooSmall {
+                topic,
+                needed_bytes,
+            } => (Note::SideFailed, Some(topic), Some(*needed_bytes)),
+            Self::NoLogin(_) | Self::Refused(_) | Self::SideCompacted(_) | Self::Transient(_) => {
+                (Note::SideFailed, None, None)
+            }
+            Self::NoMemory => (Note::Memory, None, None),
+            Self::Compacted
+            | Self::PlaceholderTooLarge
+            | Self::Unreadable
+            | Self::RestTooLarge
+            | Self::Ticket => (Note::NotDiverted, None, None),
+        };
+        RefusalNote::NotDiverted {
+            reason: self.to_string(),
+            kind,
+            side_topic: side_topic.cloned(),
+            needed_bytes,
+        }
+    }
 }
