@@ -5,7 +5,7 @@ use std::io::Read as _;
 use serde_json::{Value, json};
 use sizegate_policy::Library;
 use sizegate_policy::explain::{
-    Diagnosis, NOT_RECOGNISED, Party, Question, SizeBasis, client_name, diagnose,
+    By, Diagnosis, Missing, NOT_RECOGNISED, Question, SizeBasis, client_name, diagnose,
 };
 use sizegate_protocol::text::paragraph;
 
@@ -53,7 +53,9 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             is_looked_up = true;
             *found
         }
-        (Some(mut known), Latest::Missing) if known.may_be_logged() => {
+        (Some(mut known), Latest::Missing)
+            if known.may_be_logged() && known.refused_by.is_none() =>
+        {
             known.verdict = format!(
                 "The message does not say who refused the record, and this proxy remembers no refusal of such a client for {}. \
                  The search included the replicas in its admin.peers that answered.",
@@ -109,7 +111,8 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             diagnosis.safest = None;
             // Otherwise, the settings have changed since, or the error depends on something that the question lacks.
             let is_reproduced = reply.code == FINDINGS
-                && diagnosis.refused_by == reply.json.get("refused_by").and_then(Value::as_str);
+                && diagnosis.refused_by.map(By::label)
+                    == reply.json.get("refused_by").and_then(Value::as_str);
             // The message may not show that its topic offloads, in which case its own advice would be wrong.
             let is_superseded = diagnosis.question.producer.refused_batch_bytes.is_some()
                 && reply.json.get("action").and_then(Value::as_str) == Some("offload");
@@ -135,7 +138,7 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
 }
 
 fn lacks_exact_size(diagnosis: &Diagnosis) -> bool {
-    diagnosis.missing.contains(&"exact size")
+    diagnosis.missing.contains(&Missing::ExactSize)
 }
 
 /// Returns the diagnosis and the answer for the sizes of the refusal itself, if sizegate or the broker still refuses those. A
@@ -161,8 +164,7 @@ fn still_refused(
     {
         own = Some(*found);
     }
-    let Some(own) =
-        own.filter(|own| own.is_answerable && own.refused_by != Some(Party::Client.label()))
+    let Some(own) = own.filter(|own| own.is_answerable && own.refused_by != Some(By::Client))
     else {
         return Ok(None);
     };

@@ -7,13 +7,12 @@
 mod causes;
 mod question;
 mod reader;
-mod sentences;
 mod table;
 
 use serde::{Serialize, Serializer};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::text::{paragraph, pasted_block};
-use sizegate_protocol::vocabulary::{Gate, labelled};
+use sizegate_protocol::vocabulary::{Gate, Note, labelled};
 
 use self::reader::{Fact, Found};
 use self::table::Suspect;
@@ -23,9 +22,34 @@ use crate::refusal::is_diverting_advisable;
 
 labelled! {
     /// The party that causes an error.
-    #[allow(unreachable_pub, reason = "the macro declares it")]
-    By { Client = "client", Sizegate = "sizegate", Broker = "broker", Consumer = "consumer", Protocol = "protocol",
-        Other = "other" }
+    By {
+        /// The producer, before it sends anything.
+        Client = "client",
+        /// sizegate.
+        Sizegate = "sizegate",
+        /// The broker.
+        Broker = "broker",
+        /// A consumer.
+        Consumer = "consumer",
+        /// A peer that speaks another protocol.
+        Protocol = "protocol",
+        /// Something that has nothing to do with size.
+        Other = "other",
+    }
+}
+
+labelled! {
+    /// A part of a complete question that an error message does not give.
+    Missing {
+        /// The topic.
+        Topic = "topic",
+        /// Any size.
+        Size = "size",
+        /// More than a lower bound on the size.
+        ExactSize = "exact size",
+        /// The client library.
+        Client = "client",
+    }
 }
 
 /// The message for a text that [`diagnose`] does not recognise.
@@ -37,8 +61,8 @@ pub const NOT_RECOGNISED: &str =
 pub struct Diagnosis {
     /// A sentence or two on who refused the record. For an ambiguous message, it says how to tell the causes apart.
     pub verdict: String,
-    /// `client`, `sizegate`, `broker`, `consumer` or `protocol`; `None` if the message is ambiguous or reports no refusal.
-    pub refused_by: Option<&'static str>,
+    /// The party; `None` if the message is ambiguous or reports no refusal.
+    pub refused_by: Option<By>,
     /// The advice to divert instead of making the changes, if that is safer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub safest: Option<String>,
@@ -47,13 +71,13 @@ pub struct Diagnosis {
     /// The topic, client and sizes, as far as they are known.
     #[serde(flatten, serialize_with = "question_and_producer")]
     pub question: Question,
-    /// The parts of a complete question that are unknown: `topic`, `size`, `exact size` and `client`.
-    pub missing: Vec<&'static str>,
+    /// The parts of a complete question that are unknown.
+    pub missing: Vec<Missing>,
     /// Whether `question` describes a record that [`answer`](super::answer) can check against all limits.
     pub is_answerable: bool,
-    /// The argument that supplies each missing part.
+    /// The message is sizegate's own, but ends before its fields.
     #[serde(skip)]
-    arguments: Vec<&'static str>,
+    is_cut: bool,
     /// The libraries that can have written the message; empty if any can.
     #[serde(skip)]
     libraries: Vec<Library>,
@@ -73,23 +97,14 @@ fn question_and_producer<S: Serializer>(
 /// One possible cause of an error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Cause {
-    /// The party, as in [`Diagnosis::refused_by`], or `other` for a cause that has nothing to do with size.
-    pub by: &'static str,
+    /// The party.
+    pub by: By,
     /// The responsible setting, if there is one.
     pub setting: Option<String>,
     /// A description of the cause.
     pub text: String,
     /// The change that removes the cause, if the message has the sizes for it.
     pub change: Option<Change>,
-    #[serde(skip)]
-    party: By,
-}
-
-impl Cause {
-    const fn by(mut self, party: By) -> Self {
-        (self.party, self.by) = (party, party.label());
-        self
-    }
 }
 
 /// Diagnoses an error message, stack trace or log excerpt. The fields of `given` override those in the text. Returns `None`
@@ -98,8 +113,8 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     let found = reader::find(text, &given.topic)?;
     let question = question::derive(&found, given);
     let causes = causes::list(&found, &question);
-    let party = Some(causes.first()?.party)
-        .filter(|party| causes.iter().all(|cause| cause.party == *party));
+    let party =
+        Some(causes.first()?.by).filter(|party| causes.iter().all(|cause| cause.by == *party));
     let is_about_record = !matches!(party, Some(By::Protocol | By::Consumer))
         && !matches!(
             found.suspects,
@@ -107,19 +122,16 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         );
     let is_inexact = found.is_inexact() && question.has_sizes() && !given.has_sizes();
     let parts = [
-        question.topic.is_empty().then_some(("topic", "the topic")),
-        (!question.has_sizes()).then_some(("size", "--value-bytes SIZE")),
-        is_inexact.then_some(("exact size", "--value-bytes SIZE")),
-        question
-            .client
-            .is_none()
-            .then_some(("client", "--client NAME")),
+        question.topic.is_empty().then_some(Missing::Topic),
+        (!question.has_sizes()).then_some(Missing::Size),
+        is_inexact.then_some(Missing::ExactSize),
+        question.client.is_none().then_some(Missing::Client),
     ];
-    let (missing, arguments) = parts
+    let missing = parts
         .into_iter()
         .flatten()
         .filter(|_| is_about_record)
-        .unzip();
+        .collect();
     let is_refused = ![
         Fact::Observed,
         Fact::Diverted,
@@ -134,20 +146,20 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         safest: safest(&found, &question).filter(|_| party != Some(By::Client)),
         libraries: given_library.map_or_else(|| found.libraries.clone(), |library| vec![library]),
         verdict: verdict(&found, party),
-        refused_by: party.filter(|_| is_refused).map(By::label),
+        refused_by: party.filter(|_| is_refused),
         needs_plan: found.needs_plan() && causes.iter().all(|cause| cause.change.is_none()),
         causes,
         missing,
         is_answerable: is_about_record && question.has_sizes() && question.check().is_ok(),
         question,
-        arguments,
+        is_cut: found.is_cut(),
     })
 }
 
 /// Returns the advice to divert, if sizegate's own message gives it or a log shipper's batch may have been refused.
 fn safest(found: &Found, question: &Question) -> Option<String> {
     const RULE: &str = "the topic's rule";
-    if found.has(Fact::Divertible) {
+    if found.notes(Note::Divertible) {
         return Some(divert::advice(RULE, divert::Doubts::default()));
     }
     let is_shipper = !question.profile().place.is_empty();
@@ -166,7 +178,7 @@ fn verdict(found: &Found, party: Option<By>) -> String {
         | (_, Some(Gate::Frame)) => "the request",
         (_, Some(gate))
             if gate.is_per_record()
-                || found.has(Fact::Alone)
+                || found.is_alone()
                 || found.number(Fact::Records) == Some(1) =>
         {
             "the record"
@@ -193,7 +205,7 @@ fn verdict(found: &Found, party: Option<By>) -> String {
         _ if found.has(Fact::Diverted) => format!(
             "sizegate diverted {subject} to a side topic, which the producer does not notice"
         ),
-        Some(By::Sizegate) if found.has(Fact::SideFailed) => {
+        Some(By::Sizegate) if found.notes(Note::SideFailed) => {
             format!("The side topic could not take the record, so sizegate refused {subject}")
         }
         Some(By::Sizegate) => format!("sizegate refused {subject}"),
@@ -238,10 +250,10 @@ fn verdict(found: &Found, party: Option<By>) -> String {
 }
 
 impl Diagnosis {
-    /// Returns whether the message is ambiguous, and sizegate's list of refusals may have the cause.
+    /// Returns whether the message is ambiguous or cut off, and sizegate's list of refusals may have the cause.
     pub fn may_be_logged(&self) -> bool {
-        let is_ours = |cause: &Cause| cause.party == By::Sizegate;
-        self.causes.iter().any(is_ours) && !self.causes.iter().all(is_ours)
+        let is_ours = |cause: &Cause| cause.by == By::Sizegate;
+        self.is_cut || self.causes.iter().any(is_ours) && !self.causes.iter().all(is_ours)
     }
 
     /// Returns whether a client with this id and software uses the library that wrote the message; `None` if either library
@@ -297,7 +309,11 @@ impl Diagnosis {
 
     /// Renders a note on the arguments that a complete answer needs; empty if it needs none.
     pub fn next_step(&self, has_cluster: bool) -> String {
-        let flags = self.arguments.iter().copied();
+        let flags = self.missing.iter().map(|part| match part {
+            Missing::Topic => "the topic",
+            Missing::Size | Missing::ExactSize => "--value-bytes SIZE",
+            Missing::Client => "--client NAME",
+        });
         let needs_cluster = !has_cluster && (self.is_answerable || !self.missing.is_empty());
         let cluster = needs_cluster.then_some("--proxy http://HOST:9644 (or --config FILE)");
         let arguments: Vec<&str> = flags.chain(cluster).collect();
@@ -309,7 +325,7 @@ impl Diagnosis {
         } else {
             format!(
                 "The message does not give the {}. ",
-                self.missing.join(" or the ")
+                Vec::from_iter(self.missing.iter().map(|part| part.label())).join(" or the ")
             )
         };
         let purpose = if self.needs_plan && needs_cluster {

@@ -5,7 +5,7 @@
 use sizegate_protocol::error_code::{INVALID_RECORD, RECORD_LIST_TOO_LARGE};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Codec, Gate, Limit, LimitSource, MemberLimit, SOCKET_REQUEST_MAX_BYTES,
+    Codec, Gate, Limit, LimitSource, MemberLimit, Note, SOCKET_REQUEST_MAX_BYTES,
 };
 use sizegate_protocol::wire::api::foreign_protocol;
 
@@ -31,7 +31,7 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
         record: question.has_sizes().then(|| EstimatedRecord::of(question)),
         needs: needs(Situation {
             library: Some(question.library()),
-            offloads: found.says(NOT_SHRINKABLE),
+            offloads: found.notes(Note::NotShrinkable),
             limit_bytes: question.max_request_size,
             batch_bytes: found.refused_batch_bytes(),
         }),
@@ -58,7 +58,13 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
             .number(Fact::Batch)
             .is_some_and(|bytes| Some(bytes) < found.number(Fact::Limit));
         causes.retain(|_| !is_batch_small);
-        causes.insert(0, error.describe(Suspect::Requests).by(By::Sizegate));
+        causes.insert(
+            0,
+            Cause {
+                by: By::Sizegate,
+                ..error.describe(Suspect::Requests)
+            },
+        );
     }
     causes
 }
@@ -94,8 +100,7 @@ impl Error<'_> {
         });
         let setting = (!setting.is_empty()).then(|| setting.to_owned());
         Cause {
-            by: party.label(),
-            party,
+            by: party,
             setting,
             text: text.to_owned(),
             change,
@@ -119,8 +124,12 @@ impl Error<'_> {
         let limit_bytes = found
             .number(Fact::Limit)
             .filter(|_| party == By::Client || !found.suspects.contains(&Suspect::Producer));
-        let is_proven = limit_bytes.is_some()
-            || is_stated && found.suspects.len() == 1 && !found.has(Fact::Stored);
+        let may_be_recompressed = found.notes(Note::Recompressed)
+            || found.has(Fact::Forwarded)
+                && found.is_compressed()
+                && !matches!(target, Target::Topic(_, TopicKey::Segment));
+        let is_proven =
+            limit_bytes.is_some() || is_stated && found.suspects.len() == 1 && !may_be_recompressed;
         let floor_bytes = limit_bytes.unwrap_or(if is_proven { 0 } else { default_bytes });
         let size_bytes = size_bytes
             .max(found.number(Fact::Size))
@@ -260,7 +269,9 @@ impl Error<'_> {
                 let uncompressed = self.found.number(Fact::Uncompressed).or(bound);
                 let (size_bytes, default_bytes) = match key {
                     TopicKey::Decompressed => (uncompressed, u64::MAX),
-                    TopicKey::Message if self.found.has(Fact::Stored) => (uncompressed, 1_048_588),
+                    TopicKey::Message if self.found.notes(Note::Recompressed) => {
+                        (uncompressed, 1_048_588)
+                    }
                     TopicKey::Message => (wire_bytes, 1_048_588),
                     TopicKey::Segment => (wire_bytes, 1 << 30),
                 };
@@ -330,7 +341,17 @@ impl Error<'_> {
         let ours = |setting: &str, text: &str, cure: Option<Cure>| {
             self.cause(By::Sizegate, setting, text, cure)
         };
-        if found.has(Fact::Forwarded) {
+        let cut_off = |party| {
+            self.cause(
+                party,
+                "",
+                "The message is cut off. Explain the whole line from sizegate's log.",
+                [],
+            )
+        };
+        if found.has(Fact::Forwarded) && found.is_cut() {
+            return cut_off(By::Broker);
+        } else if found.has(Fact::Forwarded) {
             return self.describe(Suspect::Topic(
                 match found
                     .number(Fact::Code)
@@ -342,7 +363,7 @@ impl Error<'_> {
                 },
             ));
         }
-        if found.has(Fact::SideFailed) && !found.has(Fact::Memory) {
+        if found.notes(Note::SideFailed) {
             let cure = found.text(Fact::Side).map(str::to_owned).and_then(|side| {
                 match found.number(Fact::SideBytes) {
                     Some(bytes) => Some(Cure::Raise(Target::Topic(side, TopicKey::Message), bytes)),
@@ -358,17 +379,11 @@ impl Error<'_> {
                 cure,
             );
         }
-        let Some(limit) = self.limit().filter(|_| !found.has(Fact::Memory)) else {
-            let cut_off = Suspect::Fixed(
-                By::Sizegate,
-                "",
-                "The message is cut off. Explain the whole line from sizegate's log.",
-            );
-            return self.describe(if found.has(Fact::Memory) {
-                MEMORY
-            } else {
-                cut_off
-            });
+        if found.lacks_memory() {
+            return self.describe(MEMORY);
+        }
+        let Some(limit) = self.limit() else {
+            return cut_off(By::Sizegate);
         };
         let key = limit.gate.limit_key();
         if found.has(Fact::Offloaded) {
@@ -377,9 +392,9 @@ impl Error<'_> {
                 "In enforce mode, the value goes to the object store. No limit needs to change.",
                 None,
             );
-        } else if found.says(EXEMPT_MEMBER) {
+        } else if found.notes(Note::Exempt) {
             return ours(key, EXEMPT_MEMBER, None);
-        } else if found.has(Fact::Unreadable) {
+        } else if found.is_unreadable() {
             return ours(
                 "",
                 "The batch cannot be decoded. Check the producer's codec. No limit needs to change.",
@@ -392,11 +407,22 @@ impl Error<'_> {
                 "The topic's rule allows only certain codecs for large batches.",
                 codec.map(Cure::Codec),
             );
-        } else if found.says(NOT_SHRINKABLE) {
+        } else if found.notes(Note::NotShrinkable) {
             return self.not_shrinkable(&limit);
         }
-        let lowest_bytes = found.other_limit_values().fold(limit.value, u64::min);
-        if let Some(record_bytes) = found.number(Fact::Many) {
+        let lowest_bytes = limit
+            .value
+            .min(found.number(Fact::AlsoLimit).unwrap_or(u64::MAX));
+        if found.lacks_details() {
+            return ours(
+                key,
+                "The change depends on the batch's records, the configuration and the topics' settings.",
+                None,
+            );
+        } else if let Some(record_bytes) = found
+            .number(Fact::Largest)
+            .filter(|_| found.notes(Note::Total))
+        {
             return ours(
                 key,
                 "No single record is too large, but their batch is.",
@@ -419,9 +445,7 @@ impl Error<'_> {
         let size_bytes = found
             .number(Fact::Size)
             .max(self.record.map(|record| record.size_at(limit.gate)));
-        let wire_bytes = found
-            .number(Fact::Batch)
-            .filter(|_| !found.has(Fact::Alone));
+        let wire_bytes = found.number(Fact::Batch).filter(|_| !found.is_alone());
         let size_bytes = size_bytes.filter(|_| limit.gate != Gate::Ratio || wire_bytes.is_some());
         let cure = size_bytes
             .map(|bytes| Cure::of_limit(&limit, &self.topic(), bytes, wire_bytes.unwrap_or(1)));
@@ -503,11 +527,7 @@ impl Error<'_> {
         let found = self.found;
         let rule = found.text(Fact::MemberRule).or(found.text(Fact::Rule));
         let source = found.text(Fact::Source).and_then(LimitSource::from_label);
-        let source = source.unwrap_or(if found.has(Fact::OwnLimit) {
-            LimitSource::Topic
-        } else {
-            LimitSource::Rule
-        });
+        let source = source.unwrap_or(LimitSource::Rule);
         let name = if source == LimitSource::Family {
             Some(found.text(Fact::Member)?)
         } else {

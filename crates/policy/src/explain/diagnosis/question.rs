@@ -2,7 +2,7 @@
 //!
 //! Each party reports the size that it measures, so the record's value is the one that has this size by that measure.
 
-use sizegate_protocol::vocabulary::Gate;
+use sizegate_protocol::vocabulary::{Gate, Note};
 
 use super::reader::{Fact, Found};
 use super::table::Suspect;
@@ -44,7 +44,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
         // Another party's error shows that the producer's limits are large enough, but not what they are.
         skips_own_limits: !is_suspect && given.max_request_size.is_none(),
         principal: None,
-        has_old_format: found.says("record format from before Kafka 0.11"),
+        has_old_format: found.notes(Note::OldFormat),
         refused_batch_bytes,
         refused_batch_records: refused_batch_bytes.and(found.number(Fact::Records)),
     };
@@ -55,15 +55,10 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
 /// without the exact size. If it has a bound, the sizes may exceed that by a tenth, which is the least margin of a new limit.
 fn completes_message(found: &Found, question: &Question) -> bool {
     let refused_bytes = found.size().filter(|_| found.has(Fact::AtLeast));
-    let bound_bytes = [
-        Fact::UncompressedBound,
-        Fact::Uncompressed,
-        Fact::Record,
-        Fact::Largest,
-    ]
-    .into_iter()
-    .map(|fact| found.number(fact))
-    .fold(refused_bytes, Option::max);
+    let bound_bytes = [Fact::UncompressedBound, Fact::Uncompressed, Fact::Record]
+        .into_iter()
+        .map(|fact| found.number(fact))
+        .fold(refused_bytes.max(found.blamed_bytes()), Option::max);
     let given_bytes = EstimatedRecord::of(question).uncompressed_bytes;
     found.is_inexact()
         && bound_bytes.is_none_or(|bytes| given_bytes <= bytes.saturating_add(bytes / 10))
@@ -72,10 +67,12 @@ fn completes_message(found: &Found, question: &Question) -> bool {
 /// Returns what sizegate's message shows about the producer. Sequence numbers are the first obstacle to diverting that it
 /// looks for, so any other reason rules them out, or shows that placeholders make them irrelevant.
 fn is_idempotent(found: &Found) -> Option<bool> {
-    let is_unsequenced = [Fact::Diverted, Fact::NotDiverted, Fact::Divertible]
-        .into_iter()
-        .any(|fact| found.has(fact));
-    (found.has(Fact::Sequenced) || is_unsequenced).then(|| found.has(Fact::Sequenced))
+    let is_sequenced = found.notes(Note::Sequenced);
+    let is_known = is_sequenced
+        || found.has(Fact::Diverted)
+        || found.notes(Note::NotDiverted)
+        || found.notes(Note::Divertible);
+    is_known.then_some(is_sequenced)
 }
 
 /// Returns the wire size of a compressed batch, if that is a better estimate for one of its records than no compression at all.
@@ -91,14 +88,12 @@ fn add_sizes(found: &Found, question: &mut Question) {
     let is_shared = found
         .number(Fact::Batch)
         .is_none_or(|bytes| Some(bytes) < size.map(|size| size.saturating_sub(1024)));
-    if gate == Some(Gate::Frame) && is_shared
-        || gate == Some(Gate::Config)
-        || found.has(Fact::Unreadable)
+    if gate == Some(Gate::Frame) && is_shared || gate == Some(Gate::Config) || found.is_unreadable()
     {
         return;
     }
     question.key_bytes = found.number(Fact::Key).filter(|bytes| *bytes > 0);
-    question.headers_bytes = found.headers_bytes();
+    question.headers_bytes = found.number(Fact::Headers);
     match gate {
         Some(Gate::Key) => question.key_bytes = size,
         Some(Gate::Headers) => question.headers_bytes = size,
@@ -108,8 +103,8 @@ fn add_sizes(found: &Found, question: &mut Question) {
     let is_compressed = found.is_compressed();
     // The sizes of a batch say nothing about one of its records, but new limits must allow them if they are too large as well.
     let is_whole = records == 1
-        || !found.has(Fact::Alone) && !gate.is_some_and(Gate::is_per_record)
-        || found.other_limits().contains(Gate::Uncompressed.label());
+        || !found.is_alone() && !gate.is_some_and(Gate::is_per_record)
+        || found.lists(Fact::AlsoGates, Gate::Uncompressed.label());
     let batch = found.number(Fact::Batch).filter(|_| is_whole);
     // A bound on the batch says less than the size of a record that the message names among several.
     let bound = found
@@ -132,7 +127,7 @@ fn add_sizes(found: &Found, question: &mut Question) {
             Some(measure(&EstimatedRecord::of(&sized))) >= bytes
         }))
     };
-    let record = found.number(Fact::Record).or(found.number(Fact::Largest));
+    let record = found.number(Fact::Record).or(found.blamed_bytes());
     let value = match (found.suspects, gate) {
         ([Suspect::Producer | Suspect::Buffer], _) => fit(size, &|record| {
             client_limit(question, record).map_or(record.estimate_bytes, |own| own.size_bytes)

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use regex::bytes::{Captures, Regex};
 use sizegate_protocol::error_code::INVALID_RECORD;
-use sizegate_protocol::vocabulary::{Codec, Gate, MAX_TOPIC_NAME_BYTES, labelled};
+use sizegate_protocol::vocabulary::{Codec, Gate, MAX_TOPIC_NAME_BYTES, Note, labelled};
 
 use super::table::{Means, Suspect, TABLE};
 use crate::explain::Question;
@@ -21,21 +21,23 @@ use crate::refusal::MAX_TEXT_BYTES;
 const MAX_MESSAGE_BYTES: usize = 2048;
 
 labelled! {
-    /// A named group of the table. The groups of the last three lines are flags.
+    /// A named group of the table. The groups of the last two lines are flags.
     #[allow(unreachable_pub, reason = "the macro declares it")]
     Fact {
-        Topic = "topic", ClientId = "client_id", Software = "software", Code = "code", Codec = "codec", Allow = "allow",
-        Gate = "gate", Source = "source", Rule = "rule", Member = "member", MemberRule = "member_rule", Side = "side",
-        Size = "size", Limit = "limit", Headroom = "headroom", SideBytes = "side_bytes", Many = "many", Largest = "largest",
-        Batch = "batch", Uncompressed = "uncompressed", Compressed = "compressed", Records = "records",
-        Record = "record", Key = "key", Value = "value", UncompressedBound = "uncompressed_bound",
-        Observed = "observed", Diverted = "diverted", Offloaded = "offloaded", Forwarded = "forwarded",
-        Delivered = "delivered", AtLeast = "at_least",
-        Alone = "alone", Stored = "stored", Unreadable = "unreadable", Memory = "memory", SideFailed = "side_failed",
-        Writer = "writer", OwnLimit = "own_limit",
-        Sequenced = "sequenced", NotDiverted = "not_diverted", Divertible = "divertible", Misspelt = "misspelt",
+        Topic = "topic", ClientId = "client_id", Software = "software", Library = "library", Code = "code", Codec = "codec",
+        Allow = "allow", Gate = "gate", Source = "source", Rule = "rule", Member = "member", MemberRule = "member_rule",
+        MemberLimit = "member_limit", Side = "side", SideBytes = "side_bytes", Size = "size", Limit = "limit",
+        Headroom = "headroom", AlsoGates = "also_gates", AlsoLimit = "also_limit", Largest = "largest", Notes = "notes",
+        Batch = "batch", Uncompressed = "uncompressed", UncompressedBound = "uncompressed_bound", Compressed = "compressed",
+        Records = "records", Position = "position", Record = "record", Key = "key", Value = "value", Headers = "headers",
+        Observed = "observed", Diverted = "diverted", Offloaded = "offloaded", Forwarded = "forwarded", Delivered = "delivered",
+        AtLeast = "at_least", Unreadable = "unreadable", Memory = "memory", Writer = "writer", Misspelt = "misspelt",
     }
 }
+
+/// The fields of a refusal, in its suffix or its log line.
+static FIELDS: LazyLock<Option<Regex>> =
+    LazyLock::new(|| Regex::new(r"(?-u)gate=[a-z].*?([^_]id=|$)|refused_by=broker.*?(\]|$)").ok());
 
 /// The first words of sizegate's own messages.
 static OWN_START: LazyLock<Option<Regex>> =
@@ -62,19 +64,69 @@ pub(super) struct Found {
     /// The size setting that an unknown sentence names.
     pub setting: Option<String>,
     facts: HashMap<Fact, String>,
-    /// The normalised text of sizegate's own message; empty for any other error.
-    refusal: String,
 }
 
 impl Found {
-    /// Returns whether sizegate's own message contains these words.
-    pub(super) fn says(&self, words: &str) -> bool {
-        self.refusal.contains(&normalise(words))
+    /// Returns whether the field `notes` has this word.
+    pub(super) fn notes(&self, note: Note) -> bool {
+        self.lists(Fact::Notes, note.label())
     }
 
-    /// Returns the part of sizegate's own message that follows these words.
-    pub(super) fn after(&self, words: &str) -> Option<&str> {
-        Some(self.refusal.split_once(&normalise(words))?.1)
+    /// Returns whether a list has this word.
+    pub(super) fn lists(&self, fact: Fact, word: &str) -> bool {
+        self.text(fact)
+            .is_some_and(|list| list.split(',').any(|listed| listed == word))
+    }
+
+    /// Returns whether one of sizegate's own messages ends before the fields that name its cause.
+    pub(super) fn is_cut(&self) -> bool {
+        let cause = if self.has(Fact::Forwarded) {
+            Fact::Code
+        } else {
+            Fact::Source
+        };
+        self.suspects == [Suspect::Refusal]
+            && !self.has(cause)
+            && !(self.has(Fact::Gate) && self.has(Fact::Limit))
+    }
+
+    /// Returns whether only the configuration and the cluster's settings can tell what to change: several settings may have
+    /// to, or the fields do not say which setting of a member, or which record of a batch, is at fault.
+    pub(super) fn needs_plan(&self) -> bool {
+        self.has(Fact::AlsoGates) || self.notes(Note::Plan) || self.lacks_details()
+    }
+
+    /// Returns whether a refusal lacks the details that its advice depends on.
+    pub(super) fn lacks_details(&self) -> bool {
+        let is_described =
+            self.has(Fact::Largest) || self.notes(Note::Unmeasured) || self.is_unreadable();
+        self.has(Fact::Member) && !self.has(Fact::MemberLimit)
+            || self.has(Fact::Gate) && self.is_of_several() && !is_described
+    }
+
+    /// Returns whether the batch could not be decoded. No other batch is refused with a size within its limit.
+    pub(super) fn is_unreadable(&self) -> bool {
+        let sizes = self.number(Fact::Size).zip(self.number(Fact::Limit));
+        let is_within = self.has(Fact::Gate) && sizes.is_some_and(|(size, limit)| size <= limit);
+        (self.has(Fact::Unreadable) || is_within) && !self.lacks_memory()
+    }
+
+    pub(super) fn lacks_memory(&self) -> bool {
+        self.has(Fact::Memory) || self.notes(Note::Memory)
+    }
+
+    /// Returns whether a limit on batches was applied to one of several records.
+    pub(super) fn is_alone(&self) -> bool {
+        let is_of_batches = self
+            .gate()
+            .is_some_and(|gate| !gate.is_per_record() && gate != Gate::Frame);
+        is_of_batches && self.has(Fact::Position) && self.number(Fact::Records) > Some(1)
+    }
+
+    /// Returns the size of the largest of several records, if it may be too large on its own.
+    pub(super) fn blamed_bytes(&self) -> Option<u64> {
+        self.number(Fact::Largest)
+            .filter(|_| !self.notes(Note::Total))
     }
 
     pub(super) fn text(&self, fact: Fact) -> Option<&str> {
@@ -111,27 +163,25 @@ impl Found {
     fn is_of_several(&self) -> bool {
         matches!(self.gate(), None | Some(Gate::Batch | Gate::Uncompressed))
             && self.number(Fact::Records) > Some(1)
-            && !self.has(Fact::Alone)
+            && !self.is_alone()
     }
 
     /// Returns whether the sizes are those of several records, none of which is known to be too large.
     pub(super) fn is_total(&self) -> bool {
-        self.is_of_several() && !self.has(Fact::Largest)
+        self.is_of_several() && self.blamed_bytes().is_none()
     }
 
     /// Returns the size before compression, or a lower bound, if a batch of several records was refused for its total size.
     pub(super) fn refused_batch_bytes(&self) -> Option<u64> {
-        let is_other = [
-            Fact::Observed,
-            Fact::Diverted,
-            Fact::Offloaded,
-            Fact::Unreadable,
-            Fact::Memory,
-        ];
+        let is_other = [Fact::Observed, Fact::Diverted, Fact::Offloaded]
+            .into_iter()
+            .any(|fact| self.has(fact))
+            || self.is_unreadable()
+            || self.lacks_memory();
         let sizes = [Fact::Batch, Fact::Uncompressed, Fact::UncompressedBound]
             .map(|fact| self.number(fact));
         let bytes = sizes.into_iter().fold(self.size(), Option::max);
-        bytes.filter(|_| self.is_of_several() && !is_other.into_iter().any(|fact| self.has(fact)))
+        bytes.filter(|_| self.is_of_several() && !is_other)
     }
 
     /// Returns whether the message says that the batch is compressed.
@@ -168,7 +218,7 @@ impl Found {
             self.software(),
         );
         let libraries = library_of(client_id, software)
-            .or_else(|| self.named_library())
+            .or_else(|| Library::from_label(self.text(Fact::Library)?))
             .map_or_else(|| libraries.to_vec(), |library| vec![library]);
         let names = [
             Fact::Topic,
@@ -236,27 +286,28 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
         found.add(error, Some(&groups));
         if *suspects.first()? == Suspect::Refusal {
             let message = message.get(..own_bytes(message))?;
-            found.refusal = String::from_utf8_lossy(message).into_owned();
-            for (regex, _) in COMPILED
-                .iter()
-                .filter(|(_, means)| matches!(means, Means::Fields))
-            {
-                found.add(regex, regex.captures(message).as_ref());
+            let fields = FIELDS.as_ref().and_then(|regex| regex.find(message));
+            let (fields, rest) = match fields {
+                Some(fields) => (fields.as_bytes(), message.get(fields.start()..)?),
+                None => Default::default(),
+            };
+            for (regex, means) in COMPILED.iter() {
+                match means {
+                    Means::Fields => found.add(regex, regex.captures(fields).as_ref()),
+                    Means::Sender => found.add(regex, regex.captures(rest).as_ref()),
+                    Means::Error(..) | Means::Context | Means::Client(_) => {}
+                }
             }
         }
         Some((sentence.start(), found))
     });
     let (start, mut found) = occurrences.max_by_key(|(_, found)| {
-        let sizes = [
-            Fact::Largest,
-            Fact::Size,
-            Fact::Value,
-            Fact::Record,
-            Fact::Batch,
-        ];
+        let sizes = [Fact::Size, Fact::Value, Fact::Record, Fact::Batch];
         (
             found.text(Fact::Topic) == Some(topic),
-            sizes.into_iter().find_map(|fact| found.number(fact)),
+            found
+                .blamed_bytes()
+                .or_else(|| sizes.into_iter().find_map(|fact| found.number(fact))),
             found.facts.len(),
         )
     })?;

@@ -47,15 +47,17 @@ pub(super) enum Means {
     /// An error's own sentence: everything that can produce it, and the libraries that use these words if not all do.
     /// The first matching row decides, and one without suspects is not a size error.
     Error(&'static [Suspect], &'static [Library]),
-    /// Facts that follow the sentence in one of sizegate's messages.
+    /// Facts in the fields of a refusal, up to its id. Its sentences are never read, so they may be reworded.
     Fields,
+    /// The client, which a log line names after those fields.
+    Sender,
     /// The topic of a failed send, anywhere in the text.
     Context,
     /// A sign of this client, anywhere in the text. It counts only if the client can write the error's sentence.
     Client(&'static str),
 }
 
-use Means::{Client, Context, Error, Fields};
+use Means::{Client, Context, Error, Fields, Sender};
 
 const fn ours(setting: &'static str, text: &'static str) -> Suspect {
     Fixed(By::Sizegate, setting, text)
@@ -109,7 +111,14 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     // sizegate
     // A long name ends with an ellipsis, and is whole only in the fields.
     (r"sizegate refused ((?<topic>TOPIC)|TOPIC\xE2\x80\xA6)-#:", Error(&[Refusal], &[])),
-    (r"sizegate forwarded a batch for (?<topic>TOPIC)-#, but the broker refused it(?<forwarded>)", Error(&[Refusal], &[])),
+    // 0.18.0 has no field for this limit.
+    (
+        concat!(
+            r"sizegate forwarded a batch for (?<topic>TOPIC)-#, but the broker refused it(?<forwarded>)",
+            r"([^\[]{0,400}? (its max.message.bytes of|than max.decompressed.message.bytes \() (?<limit>#) [^\[]{0,400} \[)?",
+        ),
+        Error(&[Refusal], &[]),
+    ),
     (
         r"sizegate (refused|(?<observed>would refuse)) (the configs of|to create|this topic too)",
         Error(&[ours("topic_config",
@@ -180,58 +189,32 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"gate=(?<gate>batch|uncompressed|record|estimate|key|value|headers|ratio|frame|codec|config)", Fields),
     (r"[^_]size_bytes=(?<size>#)", Fields),
     (r"gate=[a-z]+? ,? at_least_bytes=(?<size>#)(?<at_least>)", Fields),
-    (
-        concat!(
-            r"(is|are) (?<at_least>at least)? (?<size>#) bytes [a-z']{0,32}, (at least)? # more than the (?<gate>[a-z]+?) ",
-            r"limit of (?<limit>#)",
-        ),
-        Fields,
-    ),
-    (r"(of (?<records>#) records?)? exceeds the (?<gate>uncompressed|ratio) limit of (?<limit>#)(?<at_least>)", Fields),
-    (r"(limit_bytes=|its max.message.bytes of|than max.decompressed.message.bytes \() (?<limit>#)", Fields),
+    (r"(?<memory>(reason|rule)=memory.limit)|(?<unreadable>reason=)", Fields),
+    (r"limit_bytes=(?<limit>#)", Fields),
     (r"source=(?<source>rule|topic|broker|segment|family)", Fields),
-    (
-        concat!(
-            r"(set by (the topic's)?|derived from|(inherits from|set by) the) (?<source>rule|segment|family|broker)|",
-            r"set by the (?<own_limit>topic's max)",
-        ),
-        Fields,
-    ),
-    (r"rule=(?<rule>.{1,200}?) ,? (allow|action|topic)=", Fields),
+    (r"[^_]rule=(?<rule>.{1,200}?) ,? (allow|action|topic)=", Fields),
     (r"member=(?<member>TOPIC) ,? (headroom_bytes|action)=", Fields),
-    (r"(headroom_bytes=|headroom of|minus) (?<headroom>#)", Fields),
-    (
-        concat!(
-            r"derived from family member [^(]{1,160} \((rule (?<member_rule>.{1,200}?)|the configuration's (?<rule>limits)|",
-            r"(?<writer>max.request.size))\)",
-        ),
-        Fields,
-    ),
-    (r"(allow=|only these codecs:) (?<allow>none|gzip|snappy|lz4|zstd)", Fields),
+    (r"headroom_bytes=(?<headroom>#)", Fields),
+    (r"member_limit=(?<member_limit>topic|(?<writer>writer))", Fields),
+    (r"member_rule=(?<member_limit>(?<member_rule>.{1,200}?)) ,? (topic|(large|also|side)[a-z_]+|library|notes|id)=", Fields),
+    (r"allow=(?<allow>none|gzip|snappy|lz4|zstd)", Fields),
     (r"topic=(?<topic>TOPIC) ,? partition=", Fields),
     (r"batch_bytes=(?<batch>#)", Fields),
     (r"uncompressed_bytes=(?<uncompressed>#)", Fields),
     (r"uncompressed_at_least_bytes=(?<uncompressed_bound>#)", Fields),
-    // A record of the refusals topic has this bound only in its sentence.
-    (r"\(at least (?<uncompressed_bound>#) bytes uncompressed\).*batch_bytes=", Fields),
     (r"codec=(?<codec>none|gzip|snappy|lz4|zstd)", Fields),
-    (r"[^_]records=(?<records>#)", Fields),
-    (r"the key has (?<key>#)", Fields),
+    (r"[^_]records=(?<records>#) ,? (record=(?<position>#))?", Fields),
+    (r"large_key_bytes=(?<key>#)", Fields),
     (r"key_bytes=(?<key>#)", Fields),
+    (r"large_headers_bytes=(?<headers>#)", Fields),
+    (r"largest_bytes=(?<largest>#)", Fields),
+    (r"also_gates=(?<also_gates>[a-z,]+?) also_limit_bytes=(?<also_limit>#)", Fields),
+    (r"library=(?<library>[a-z-]+?) ,? (side_[a-z_]+|notes|id)=", Fields),
+    (r"(side_topic_bytes=(?<side_bytes>#))? side_topic=(?<side>TOPIC) notes=", Fields),
+    (r"notes=(?<notes>[a-z_,]+?) ,? (id=|\])", Fields),
     (r"refused_by=broker ,? code=(?<code>#)", Fields),
-    (r"client_id=(?<client_id>.{0,200}?) ,? (software=(?<software>.{0,200}?) ,?)? address=", Fields),
     (r"action=((?<observed>observe)|(?<diverted>divert))", Fields),
-    (r"No single record is too large \(the largest of # is (?<many>#)", Fields),
-    (r"largest (record|measured) is number # of # \((?<largest>#) bytes", Fields),
-    (r"(?<alone>as a batch of its own)|(?<stored>the topic stores batches)|(?<unreadable>cannot be decoded \(codec)", Fields),
-    (r"(?<memory>(within its|sizegate's|reason=|rule=) memory.limit|within the memory limit|not enough free memory)", Fields),
-    (
-        r"because the side topic (?<side>TOPIC) (does not exist|is too small: set its max.message.bytes to (?<side_bytes>#))",
-        Fields,
-    ),
-    (r"diverted, because (?<side_failed>the side topic|sizegate has no login|the broker refused)", Fields),
-    (r"diverted, because (?<sequenced>the batch is (idempotent|transactional))|(?<not_diverted>diverted, because)", Fields),
-    (r"(?<sequenced>This idempotent)|(?<divertible>use action: divert)", Fields),
+    (r"client_id=(?<client_id>.{0,200}?) ,? (software=(?<software>.{0,200}?) ,?)? address=", Sender),
     // Consumers
     (r"RecordTooLargeError.{0,400}? larger than the fetch size (?<limit>#)?", Error(&[Fetch], PYTHON)),
     (r"larger than the fetch size (?<limit>#)?", Error(&[Fetch], &[Java, KafkaPython, Aiokafka])),

@@ -384,7 +384,11 @@ impl Case {
             diagnose(&self.refused.record.text, &Question::default()).ok_or("not recognised")?;
         require(diagnosis.is_answerable, "explain cannot answer")?;
         // Without the exact size, `explain` asks for `--value-bytes`. The cases in `large` follow the steps for a bound.
-        if diagnosis.missing.contains(&"exact size") || self.refused.record.gate == Gate::Codec {
+        if diagnosis
+            .missing
+            .contains(&sizegate_policy::explain::Missing::ExactSize)
+            || self.refused.record.gate == Gate::Codec
+        {
             return Ok(());
         }
         let (mut world, changes) = (self.world.clone(), self.world.explain(&diagnosis).changes);

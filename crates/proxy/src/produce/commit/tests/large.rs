@@ -168,7 +168,12 @@ fn a_declared_length_is_a_bound_and_counts_only_for_its_own_field() {
             "{text}"
         );
         let diagnosis = diagnose(text, &Question::default()).unwrap();
-        assert!(diagnosis.missing.contains(&"exact size"), "{text}");
+        assert!(
+            diagnosis
+                .missing
+                .contains(&sizegate_policy::explain::Missing::ExactSize),
+            "{text}"
+        );
     }
 }
 
@@ -217,7 +222,11 @@ fn a_bound_that_only_repeats_the_limit_states_no_excess_and_no_average() {
             diagnosis.verdict,
             "sizegate refused the batch: it exceeds the limit of 2,097,152 bytes."
         );
-        assert!(diagnosis.missing.contains(&"exact size"));
+        assert!(
+            diagnosis
+                .missing
+                .contains(&sizegate_policy::explain::Missing::ExactSize)
+        );
         let answer = world.explain(&diagnosis);
         assert!(!answer.summary().contains("average"), "{answer:?}");
         let kinds = Vec::from_iter(answer.changes.iter().map(|change| change.kind));
@@ -296,7 +305,7 @@ fn explain_asks_for_the_size_if_an_lz4_block_is_too_large_to_decode_for_the_mess
         diagnose(text, &given)
             .unwrap()
             .missing
-            .contains(&"exact size")
+            .contains(&sizegate_policy::explain::Missing::ExactSize)
     );
     given.value_bytes = Some(9_000_000);
     for change in world.explain(&diagnose(text, &given).unwrap()).changes {
