@@ -7,6 +7,10 @@
 //!   producer ids, or rejects the current one, may store a retried batch twice.
 //! * An error does not prove that nothing was stored, so a batch that ends without an acknowledgement ends its producer id. The
 //!   broker would otherwise take the next batch for a duplicate, and acknowledge it without storing it.
+//!
+//! Kafka can return even `NOT_LEADER_OR_FOLLOWER (6)`, `KAFKA_STORAGE_ERROR (56)` and `UNKNOWN_TOPIC_OR_PARTITION (3)` after
+//! the append. Only a batch whose first attempt is refused for its size keeps its id, or a topic with a low limit would cost
+//! the broker one producer id for each halved batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -9,6 +9,9 @@
 //! allowances per worker. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
 //!
 //! Invariant: a sample never changes a verdict or an error code. Only with `decode: always` does it leave the worker.
+//!
+//! An extra sample is chosen from the batch headers, and charged before its request is buffered. On the decoder threads,
+//! requests would wait for their samples, and a busy topic would hide the sizes of a quiet one.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};

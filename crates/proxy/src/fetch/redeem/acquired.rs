@@ -4,6 +4,10 @@
 //! Share groups promise no order, so an unresolved ticket withholds only its own record. A withheld offset is removed
 //! from the response's acquired ranges, because the consumer would acknowledge it as a gap. A record that is in the
 //! fallback topic stays in them for the same reason.
+//!
+//! The records are already locked and counted, so withheld tickets are kept for the next response, and their partition leaves
+//! the broker's share session meanwhile. A batch whose delivery may be its last is never deferred, because its plain records
+//! have no copy.
 
 use std::sync::Arc;
 

@@ -5,6 +5,9 @@
 //!
 //! Invariant: a connection has at most a fifth as much read ahead as it received in the last ten seconds. A slow consumer
 //! therefore gets little or nothing that would expire and be read twice.
+//!
+//! Reading ahead never waits and raises no alert. It follows the consumer's recent rate, a needed read takes its memory back,
+//! and a failure of the store stops it only until a needed read succeeds.
 
 use std::time::{Duration, Instant};
 

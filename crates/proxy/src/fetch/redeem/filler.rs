@@ -2,6 +2,10 @@
 //!
 //! A batch without records would do that for most clients, but kafka-go then rewinds and kafkajs stalls. The filler instead has
 //! one record just before the requested offset, which every client discards, and a last offset that covers the others.
+//!
+//! A redeemed partition has no batch without records, because some clients rewind or stall on one. Skipped offsets are a gap
+//! before the next record, or are covered by a filler batch whose only record precedes the requested offset. A client that
+//! asks for them again is served from the offset after them, however long it has paused.
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, Checksum};

@@ -1,4 +1,7 @@
 //! Remembers what a connection's latest Fetch response contained, which shapes its next request and response.
+//!
+//! A partition keeps its place in the queue until it is served, even while the broker's responses omit it. Only the first
+//! record of a response may exceed the limits, and the broker cannot rotate that place, because it sees only tickets.
 
 use std::collections::HashMap;
 use std::ops::Range;

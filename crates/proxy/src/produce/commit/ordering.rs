@@ -16,6 +16,9 @@
 //! request may have begun to arrive before the error. Sent directly, it would have met the same fault; after the wait, the
 //! broker may have recovered. A held batch then holds the later ones like one that sizegate has failed, but never closes a
 //! connection.
+//!
+//! A held batch gets `NOT_ENOUGH_REPLICAS (19)`. After an error of the broker, sequence number 0 and a retry that begins
+//! after that error are never held.
 
 use std::time::Instant;
 

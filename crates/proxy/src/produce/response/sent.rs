@@ -4,6 +4,9 @@
 //!
 //! * A batch that the broker refused for its size is not counted, because it says nothing about a suitable limit.
 //! * A size that a batch only declares counts only after the broker has acknowledged the batch, and so has verified it.
+//!
+//! A record's declared length never enters a histogram. The total that snappy or zstd data declares is exact once it is
+//! acknowledged.
 
 use std::cell::Cell;
 use std::sync::Arc;
