@@ -102,8 +102,8 @@ pub(super) fn steps(
 
 fn broker(case: &Case<'_>) -> (AdviceState, String) {
     let Some(setting) = case
-        .facts
         .topic
+        .as_ref()
         .and_then(|topic| topic.max_message_bytes.as_ref())
     else {
         return (Look, "The broker's default is unknown.".to_owned());

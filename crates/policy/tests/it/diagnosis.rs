@@ -4,7 +4,7 @@ mod evidence;
 mod own_messages;
 mod sentences;
 
-use sizegate_policy::explain::{Diagnosis, Question, diagnose};
+use sizegate_policy::explain::{By, Diagnosis, Missing, Question, diagnose};
 use sizegate_test_support::programs::repo;
 
 /// Returns the client, the cause and the text of each captured error.
@@ -48,7 +48,7 @@ fn the_real_cause_is_always_listed_and_no_other_party_is_blamed() {
         let found = diagnosed(&text);
         let mut causes = found.causes.iter();
         assert!(
-            causes.any(|cause| cause.by == by
+            causes.any(|cause| cause.by.label() == by
                 && (setting.is_none() || cause.setting.as_deref() == setting)),
             "{client}.{cause}: {found:#?}"
         );
@@ -57,7 +57,8 @@ fn the_real_cause_is_always_listed_and_no_other_party_is_blamed() {
             || matches!(&*cause, "segment" | "consumer" | "protocol")
             || cause == "client" && !client.starts_with("kafka-go");
         assert!(
-            found.refused_by == Some(by) || found.refused_by.is_none() && !is_certain,
+            found.refused_by.map(By::label) == Some(by)
+                || found.refused_by.is_none() && !is_certain,
             "{client}.{cause}: {found:#?}"
         );
         let output = found.text() + &found.next_step(false);
@@ -162,7 +163,10 @@ fn other_text_is_not_recognised_and_absurd_numbers_are_ignored() {
         "The message is 99999999999999999999999 bytes when serialized which is larger than 1",
     );
     assert_eq!(
-        (found.refused_by, found.missing.contains(&"size")),
+        (
+            found.refused_by.map(By::label),
+            found.missing.contains(&Missing::Size)
+        ),
         (Some("client"), true)
     );
 }

@@ -158,7 +158,10 @@ async fn rewrite(store: &Store, object_key: &ObjectKey, object: &Bytes, checks: 
         Ok(put) => checks.push(
             "again",
             Diagnosis::Warning,
-            format!("an existing object was uploaded again ({})", put.label()),
+            format!(
+                "an existing object was uploaded again ({})",
+                sizegate_protocol::vocabulary::StoreOutcome::from(put)
+            ),
             Some(
                 "The store does not support conditional writes (If-None-Match), so duplicate \
                  values are uploaded again"

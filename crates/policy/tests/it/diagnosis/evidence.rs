@@ -64,7 +64,7 @@ fn the_reason_for_not_diverting_shows_whether_the_producer_is_idempotent() {
         ),
     ] {
         let found = diagnosed(&RECORD.replace("TOPIC", "logs").replace("NOTE", note));
-        assert_eq!(found.producer.idempotent, expected, "{note}");
+        assert_eq!(found.question.producer.idempotent, expected, "{note}");
         assert_eq!(
             found.safest.is_some(),
             note.contains("use action"),

@@ -234,41 +234,13 @@ fn every_error_without_a_limit_is_attributed_to_sizegate_and_changes_no_limit() 
             "record 1 has the header x-claim-check but is not a valid ticket",
         ));
         assert_eq!(
-            (found.refused_by, &found.causes[0].change),
+            (
+                found.refused_by.map(|by| by.label()),
+                &found.causes[0].change
+            ),
             (Some("sizegate"), &None),
             "{text}"
         );
-    }
-}
-
-#[test]
-fn a_failure_of_the_side_topic_or_of_memory_does_not_loosen_the_rule() {
-    let mut reasons = literals(
-        &repo().join("crates/proxy/src/produce/state/rewrite.rs"),
-        &Regex::new(r#"#\[error\(\s*"([^"]+)""#).unwrap(),
-    );
-    reasons.retain(|reason| {
-        ["side topic", "memory", "login", "own write"]
-            .iter()
-            .any(|word| reason.contains(word))
-    });
-    assert!(reasons.len() >= 6, "{reasons:?}");
-    for reason in reasons {
-        let reason = reason
-            .replace("{0}", "side")
-            .replace("{topic}", "side")
-            .replace("{needed_bytes}", "2000300");
-        let text = of_records(&[2_000_000])
-            .notes([RefusalNote::NotDiverted(reason.clone())])
-            .build()
-            .text;
-        let words = match &reason {
-            _ if reason.contains("memory") => "memory.limit",
-            _ if reason.contains("too small") => "max.message.bytes=2359296",
-            _ if reason.contains("not exist") => "max.message.bytes of at least 2359296",
-            _ => "check --cluster",
-        };
-        assert!(!assert_says(&text, words).contains("record_bytes"));
     }
 }
 

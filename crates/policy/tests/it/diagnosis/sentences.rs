@@ -73,7 +73,7 @@ fn each_sentence_names_its_party_and_its_own_setting() {
             .collect::<Vec<_>>()
             .join(" ");
         assert_eq!(
-            found.refused_by.unwrap_or_default(),
+            found.refused_by.map_or("", |by| by.label()),
             *party,
             "{text}\n{output}"
         );
@@ -86,7 +86,12 @@ fn each_sentence_names_its_party_and_its_own_setting() {
 
 #[test]
 fn the_brokers_sentence_alone_lists_the_producer_last() {
-    let parties = Vec::from_iter(diagnosed(CODE_10).causes.iter().map(|cause| cause.by));
+    let parties = Vec::from_iter(
+        diagnosed(CODE_10)
+            .causes
+            .iter()
+            .map(|cause| cause.by.label()),
+    );
     assert_eq!(parties, ["broker", "broker", "sizegate", "client"]);
 }
 
