@@ -29,6 +29,9 @@ impl Cluster {
 
     /// Applies a reload of `ignore`.
     pub fn reload_host_denials(&self, config: &Config) {
-        self.0.control_plane.host_denials.reload(config);
+        let control_plane = &self.0.control_plane;
+        control_plane.host_denials.reload(config);
+        // Every session checks its client again, which may have been admitted while the ACLs were ignored.
+        control_plane.topology.changed.send_replace(());
     }
 }
