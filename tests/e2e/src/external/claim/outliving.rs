@@ -1,5 +1,7 @@
 //! Tests that no value is offloaded to an object that expires before its record, and that the predictions agree with the proxy.
 
+use std::time::UNIX_EPOCH;
+
 use serde_json::{Value, json};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
@@ -29,10 +31,10 @@ fn deploy() -> Deployment {
 }
 
 fn send(address: &str, topic: &Topic, value_bytes: usize) -> Response {
-    let part = [Part::new(
-        topic,
-        batch([Record::random(value_bytes, 1).key("k")]).build(),
-    )];
+    // The log cleaner would delete an old record of a topic that is also compacted.
+    let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    let records = batch([Record::random(value_bytes, 1).key("k")]);
+    let part = [Part::new(topic, records.base_timestamp(now_ms).build())];
     eventually(HANG_TIMEOUT, "a final response", || {
         let response = Connection::open(address).produce(9, -1, &part).remove(0);
         (![3, 6, 19].contains(&response.code)).then_some(response)
