@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use regex::Regex;
-use sizegate_protocol::vocabulary::FindingRule;
+use sizegate_protocol::vocabulary::{Field, FindingRule, Note};
 
 use super::generated::read;
 
@@ -29,10 +29,12 @@ fn every_finding_is_documented() {
 
 #[test]
 fn every_field_of_a_refusal_message_is_documented() {
-    let snapshot = read("tests/data/surface/refusals.txt");
-    let fields = snapshot.lines().skip(1);
-    let fields = fields.map(|line| line.rsplit_once(": ").unwrap().1.to_owned());
-    assert_eq!(documented("Refusal messages"), fields.collect());
+    let fields = Field::ALL.iter().map(ToString::to_string);
+    let notes = Note::ALL.iter().map(ToString::to_string);
+    assert_eq!(
+        documented("Refusal messages"),
+        fields.chain(notes).collect()
+    );
 }
 
 /// The reasons are private to the proxy crate, so they are read from its source.

@@ -88,7 +88,10 @@ fn add_sizes(found: &Found, question: &mut Question) {
     let is_shared = found
         .number(Fact::Batch)
         .is_none_or(|bytes| Some(bytes) < size.map(|size| size.saturating_sub(1024)));
-    if gate == Some(Gate::Frame) && is_shared || gate == Some(Gate::Config) || found.is_unreadable()
+    if gate == Some(Gate::Frame) && is_shared
+        || gate == Some(Gate::Config)
+        || found.is_unreadable()
+        || found.hides_records()
     {
         return;
     }

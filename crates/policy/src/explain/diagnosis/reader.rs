@@ -98,10 +98,15 @@ impl Found {
 
     /// Returns whether a refusal lacks the details that its advice depends on.
     pub(super) fn lacks_details(&self) -> bool {
+        self.has(Fact::Member) && !self.has(Fact::MemberLimit) || self.hides_records()
+    }
+
+    /// Returns whether the fields of a refused batch of several records say nothing about those records. One of them may be
+    /// much larger than their average.
+    pub(super) fn hides_records(&self) -> bool {
         let is_described =
             self.has(Fact::Largest) || self.notes(Note::Unmeasured) || self.is_unreadable();
-        self.has(Fact::Member) && !self.has(Fact::MemberLimit)
-            || self.has(Fact::Gate) && self.is_of_several() && !is_described
+        self.has(Fact::Gate) && self.is_of_several() && !is_described
     }
 
     /// Returns whether the batch could not be decoded. No other batch is refused with a size within its limit.

@@ -6,7 +6,7 @@ use sizegate_policy::explain::{Diagnosis, Question, diagnose};
 use super::diagnosed;
 
 const RECORD: &str = "sizegate refused TOPIC-0: record 1 of 1 is 300,011 bytes, 37,867 more than the record limit of 262,144 set \
-                      by rule \"TOPIC\". NOTE gate=record size_bytes=300011 limit_bytes=262144 source=rule rule=TOPIC \
+                      by rule \"TOPIC\". gate=record size_bytes=300011 limit_bytes=262144 source=rule rule=TOPIC \
                       topic=TOPIC partition=0 batch_bytes=300072 codec=none records=1";
 
 fn unwrapped(diagnosis: &Diagnosis) -> String {
@@ -50,24 +50,15 @@ fn the_clients_id_and_software_identify_the_program_and_no_other_name_does() {
 fn the_reason_for_not_diverting_shows_whether_the_producer_is_idempotent() {
     for (note, expected) in [
         ("", None),
-        (
-            "Nothing was diverted, because the side topic logs.oversized does not exist.",
-            Some(false),
-        ),
-        (
-            "Nothing was diverted, because the batch is idempotent or transactional.",
-            Some(true),
-        ),
-        (
-            "To protect the other records, use action: divert.",
-            Some(false),
-        ),
+        ("notes=not_diverted,side_failed", Some(false)),
+        ("notes=sequenced,not_diverted", Some(true)),
+        ("notes=divertible", Some(false)),
     ] {
-        let found = diagnosed(&RECORD.replace("TOPIC", "logs").replace("NOTE", note));
+        let found = diagnosed(&format!("{} {note} id=1", RECORD.replace("TOPIC", "logs")));
         assert_eq!(found.question.producer.idempotent, expected, "{note}");
         assert_eq!(
             found.safest.is_some(),
-            note.contains("use action"),
+            note.contains("divertible"),
             "{note}"
         );
         let is_honest = |advice: &String| {
@@ -90,7 +81,7 @@ fn a_batch_whose_records_were_not_measured_is_not_taken_for_one_record() {
         (forwarded, "Limit max_message_bytes"),
     ] {
         let found = diagnosed(&format!(
-            "{start} topic=logs partition=0 batch_bytes=458170 codec=gzip records=600 {client}"
+            "{start} topic=logs partition=0 batch_bytes=458170 codec=gzip records=600 notes=unmeasured id=1 {client}"
         ));
         assert_eq!(found.question.records, Some(600));
         assert!(

@@ -216,22 +216,20 @@ fn a_bound_that_only_repeats_the_limit_states_no_excess_and_no_average() {
     ] {
         assert!(text.contains(words), "{text}");
     }
-    for pasted in [text, refused.sentence()] {
-        let diagnosis = diagnose(pasted, &Question::default()).unwrap();
-        assert_eq!(
-            diagnosis.verdict,
-            "sizegate refused the batch: it exceeds the limit of 2,097,152 bytes."
-        );
-        assert!(
-            diagnosis
-                .missing
-                .contains(&sizegate_policy::explain::Missing::ExactSize)
-        );
-        let answer = world.explain(&diagnosis);
-        assert!(!answer.summary().contains("average"), "{answer:?}");
-        let kinds = Vec::from_iter(answer.changes.iter().map(|change| change.kind));
-        assert_eq!(kinds, ["producer"], "{answer:?}");
-    }
+    let diagnosis = diagnose(text, &Question::default()).unwrap();
+    assert_eq!(
+        diagnosis.verdict,
+        "sizegate refused the batch: it exceeds the limit of 2,097,152 bytes."
+    );
+    assert!(
+        diagnosis
+            .missing
+            .contains(&sizegate_policy::explain::Missing::ExactSize)
+    );
+    let answer = world.explain(&diagnosis);
+    assert!(!answer.summary().contains("average"), "{answer:?}");
+    let kinds = Vec::from_iter(answer.changes.iter().map(|change| change.kind));
+    assert_eq!(kinds, ["producer"], "{answer:?}");
 }
 
 #[test]
@@ -281,12 +279,7 @@ fn the_sentence_states_the_size_of_a_record_that_is_also_too_large_on_the_wire()
             .contains("(at least 9,000,073 bytes uncompressed)"),
         "{refused:?}"
     );
-    // A record of the refusals topic lacks this field.
-    let (start, end) = refused
-        .text
-        .split_once(" uncompressed_at_least_bytes=9000073")
-        .unwrap();
-    let steps = explain(&world, &[start, end].concat()).summary();
+    let steps = explain(&world, &refused.text).summary();
     assert!(steps.contains("record_bytes: 10MiB"), "{steps}");
 }
 
@@ -315,20 +308,24 @@ fn explain_asks_for_the_size_if_an_lz4_block_is_too_large_to_decode_for_the_mess
 }
 
 #[test]
-fn the_messages_of_release_0_12_are_understood() {
-    for (text, step) in [
+fn an_older_message_about_several_records_gives_its_limit_and_asks_for_the_size() {
+    for (text, verdict, value_bytes, step) in [
         (
             "the batch of 21 records is 1,301,312 bytes on the wire, 252,724 more than the batch limit of 1,048,588 set by the \
              topic's max.message.bytes. Not all records were measured; the largest measured is number 11 of 21 (9,000,012 bytes, \
              including a 0-byte key). It also exceeds record_bytes of \"r\" (524,288). [gate=batch size_bytes=1301312 \
              limit_bytes=1048588 source=topic topic=Q partition=0 batch_bytes=1301312 uncompressed_at_least_bytes=1626702 \
              codec=zstd records=21 collateral_records=20 id=1ac53b]",
+            "it is 1,301,312 bytes, and the limit is 1,048,588",
+            Some(9_000_000),
             "record_bytes: 10MiB",
         ),
         (
             "record 1 of 1 is at least 1,835,008 bytes, at least 1,310,720 more than the record limit of 524,288 set by \
              rule \"r\". [gate=record at_least_bytes=1835008 limit_bytes=524288 source=rule rule=r topic=Q partition=0 \
              batch_bytes=372 uncompressed_at_least_bytes=1835069 codec=zstd records=1 record=1 key_bytes=0 id=141ebb]",
+            "it is at least 1,835,008 bytes, and the limit is 524,288",
+            None,
             "record_bytes: 2MiB",
         ),
         (
@@ -336,14 +333,22 @@ fn the_messages_of_release_0_12_are_understood() {
              2,097,152 set by rule \"r\". Not all records were measured. [gate=uncompressed at_least_bytes=2097153 \
              limit_bytes=2097152 source=rule rule=r topic=Q partition=0 batch_bytes=21120 uncompressed_at_least_bytes=2097153 \
              codec=zstd records=9000 collateral_records=8999 id=07d165]",
-            "batch.size=",
+            "it exceeds the limit of 2,097,152 bytes",
+            Some(1_000),
+            "accepts the record",
         ),
     ] {
-        let steps = explain(
-            &under_two_limits(),
-            &format!("sizegate refused Q-0: {text}"),
-        )
-        .summary();
+        let text = format!("sizegate refused Q-0: {text}");
+        let alone = diagnose(&text, &Question::default()).unwrap();
+        assert!(alone.verdict.contains(verdict), "{alone:?}");
+        assert_eq!(alone.is_answerable, value_bytes.is_none(), "{alone:?}");
+        let given = Question {
+            value_bytes,
+            ..Question::default()
+        };
+        let steps = under_two_limits()
+            .explain(&diagnose(&text, &given).unwrap())
+            .summary();
         assert!(steps.contains(step), "{steps}");
     }
 }
