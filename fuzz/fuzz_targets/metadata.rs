@@ -39,7 +39,6 @@ fn read(
                 is_internal,
                 partitions,
             },
-            _ => panic!("the reference decoder does not know {entry:?}"),
         });
     };
     let result = bytes
