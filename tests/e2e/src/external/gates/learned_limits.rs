@@ -397,7 +397,7 @@ fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
             " bytes on the wire (codec=gzip",
             "the topic stores batches uncompressed (compression.type=uncompressed)",
             "its max.message.bytes of 1,048,588. Send smaller records, or set compression.type=producer",
-            " codec=gzip records=1]",
+            " codec=gzip records=1 limit_bytes=1048588 notes=recompressed]",
         ] {
             assert!(text.contains(words), "{words}: {text}");
         }

@@ -65,7 +65,8 @@ fn observe_mode_predicts_the_records_that_a_refusal_costs() {
             text.contains(&format!("librdkafka {verb} {advice}")),
             "{text}"
         );
-        assert!(text.contains(" collateral_records=4 id="), "{text}");
+        let fields = " collateral_records=4 library=librdkafka notes=divertible id=";
+        assert!(text.contains(fields), "{text}");
     }
 }
 
