@@ -1,8 +1,8 @@
 //! Reads the batches of a topic for the commands that must not miss a record that sizegate wrote.
 
-use std::ops::Range;
+use std::cell::RefCell;
 
-use sizegate_cluster::{Cluster, ReadError, TopicReader, TopicScan};
+use sizegate_cluster::{Cluster, PartitionRange, ReadError, Readers, TopicReader, TopicScan};
 use sizegate_policy::findings::{AclResource, Commands};
 use sizegate_ticket::{OpenBatch, OpenBatchError};
 
@@ -17,7 +17,9 @@ pub(super) const MAX_DECODED_BATCH_BYTES: u64 = 256 << 20;
 pub(super) struct Source<'a> {
     pub cluster: &'a Cluster,
     pub commands: &'a Commands,
+    pub readers: Readers,
     rate: RateLimit,
+    progress: RefCell<ProgressLine>,
 }
 
 impl<'a> Source<'a> {
@@ -25,7 +27,9 @@ impl<'a> Source<'a> {
         Self {
             cluster,
             commands,
+            readers: cluster.readers(),
             rate: RateLimit::new(max_rate),
+            progress: RefCell::new(ProgressLine::new()),
         }
     }
 
@@ -39,7 +43,7 @@ impl<'a> Source<'a> {
     }
 
     pub(super) async fn reader(&self, topic: &str) -> Result<TopicReader, String> {
-        let reader = self.cluster.reader(topic).await;
+        let reader = self.readers.open(topic).await;
         reader.map_err(|error| self.describe(&error))
     }
 
@@ -55,31 +59,36 @@ impl<'a> Source<'a> {
         ))
     }
 
-    /// Reads the batches that a topic has when the cursor reaches each partition.
-    pub(super) fn whole(&'a self, topic: &'a str, reader: &'a mut TopicReader) -> OpenBatches<'a> {
-        self.open(topic, reader.scan(MAX_DECODED_BATCH_BYTES))
+    /// Shows the progress if an update is due.
+    pub(super) fn show_progress(&self, text: impl FnOnce() -> String) {
+        self.progress.borrow_mut().update(text);
     }
 
-    /// Reads the batches that contain these offsets of a partition.
-    pub(super) fn range(
+    /// Reads the batches that a topic has now.
+    pub(super) async fn whole(
         &'a self,
         topic: &'a str,
         reader: &'a mut TopicReader,
-        partition: i32,
-        offsets: Range<i64>,
-    ) -> OpenBatches<'a> {
-        self.open(
+    ) -> Result<OpenBatches<'a>, String> {
+        let ranges = reader.ranges(&reader.partitions()).await;
+        Ok(self.batches(
             topic,
-            reader.scan_range(partition, offsets, MAX_DECODED_BATCH_BYTES),
-        )
+            reader,
+            ranges.map_err(|error| self.describe(&error))?,
+        ))
     }
 
-    fn open(&'a self, topic: &'a str, scan: TopicScan<'a>) -> OpenBatches<'a> {
+    /// Reads the batches that contain these offsets.
+    pub(super) fn batches(
+        &'a self,
+        topic: &'a str,
+        reader: &'a mut TopicReader,
+        ranges: impl IntoIterator<Item = PartitionRange>,
+    ) -> OpenBatches<'a> {
         OpenBatches {
             topic,
-            scan,
+            scan: reader.scan(ranges, MAX_DECODED_BATCH_BYTES),
             source: self,
-            progress: ProgressLine::new(),
         }
     }
 }
@@ -89,17 +98,21 @@ pub(super) struct OpenBatches<'a> {
     topic: &'a str,
     scan: TopicScan<'a>,
     source: &'a Source<'a>,
-    progress: ProgressLine,
 }
 
 impl OpenBatches<'_> {
+    /// Leaves out the rest of the partition of the batch that was just returned.
+    pub(super) fn skip_partition(&mut self) {
+        self.scan.batches.skip_partition();
+    }
+
     /// Returns the next batch with its partition. An unreadable batch is an error.
     pub(super) async fn next(&mut self) -> Result<Option<(i32, OpenBatch)>, String> {
         let describe_error = |error| self.source.describe(&error);
         while let Some(batch) = self.scan.next().await.map_err(describe_error)? {
-            self.progress.update(|| self.scan.progress());
+            self.source.show_progress(|| self.scan.batches.progress());
             self.source.pace(batch.stored.bytes.len()).await;
-            let (partition, offset) = (batch.partition, batch.stored.base_offset);
+            let (partition, offset) = (batch.stored.partition, batch.stored.base_offset);
             match batch.opened {
                 Ok(opened) => return Ok(Some((partition, opened))),
                 // sizegate does not write the old message formats.

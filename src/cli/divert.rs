@@ -15,6 +15,7 @@ mod side_topics;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_policy::findings::{Commands, Comparison};
 
@@ -62,11 +63,11 @@ pub(super) fn run(args: DivertArgs) -> ExitCode {
 }
 
 /// Loads the configuration, reads the cluster's settings, runs `query` and prints its output.
-fn with_comparison(
+fn with_comparison<J: Serialize>(
     common: &Common,
     topics: &[String],
     selection: &Selection,
-    query: impl AsyncFnOnce(&Comparison<'_>, &Source<'_>) -> Result<CommandOutput, String>,
+    query: impl AsyncFnOnce(&Comparison<'_>, &Source<'_>) -> Result<CommandOutput<J>, String>,
 ) -> ExitCode {
     let is_json = common.output == Format::Json;
     if let Err(error) = selection.scope.validate() {

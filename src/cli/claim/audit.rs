@@ -17,7 +17,7 @@ use sizegate_protocol::vocabulary::Action;
 use sizegate_store::{Store, Stores};
 use sizegate_ticket::{Namespace, StoreKind, UsedKey};
 
-use super::samples::{Sample, sample};
+use super::samples::{SHARED_BYTES, Sample, sample};
 use super::{cluster_namespace, open_stores};
 
 /// The timeout for listing the store's markers.
@@ -42,7 +42,7 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
     let claim = config.claim_check.as_ref();
     let mut audit = Audit::default();
     audit.notes.extend(consumer_limit(comparison));
-    if claim.is_none() && suspects(comparison, &BTreeSet::new()).0.is_empty() {
+    if claim.is_none() && suspects(comparison, &BTreeSet::new()).is_empty() {
         return audit;
     }
     let store = claim
@@ -74,8 +74,13 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
     let keys = claim.and_then(|claim| claim.signing_keys().ok());
     let rules = comparison.policy.claim_rules();
     let verifier = rules.map(|rules| &*rules.verifier);
-    let (topics, likely) = suspects(comparison, &marked);
-    let mut samples = sample(cluster, &topics, &namespace, keys.as_ref().zip(verifier)).await;
+    let Suspects {
+        likely,
+        others,
+        reported,
+    } = suspects(comparison, &marked);
+    let topics = (likely.as_slice(), others.as_slice());
+    let mut samples = sample(cluster, topics, &namespace, keys.as_ref().zip(verifier)).await;
     // A topic that is unrelated to this store and these rules belongs to another deployment on the same cluster.
     samples.found.retain(
         |Sample {
@@ -125,7 +130,7 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
     let unread: Vec<_> = samples
         .unread
         .iter()
-        .filter(|(topic, _)| likely.contains(topic))
+        .filter(|(topic, _)| reported.contains(topic))
         .collect();
     audit.unread = unread.first().map(|(topic, why)| {
         let count = counted(unread.len() as u64, "topic");
@@ -137,6 +142,15 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
             .iter()
             .map(|unread| format!("claim_check: {unread}")),
     );
+    if samples.unsampled > 0 {
+        audit.notes.push(format!(
+            "{} of the {} with a rule were not sampled for tickets of a removed claim_check, because the sample is limited \
+             to {} MiB and in time",
+            grouped(samples.unsampled),
+            counted(others.len() as u64, "topic"),
+            SHARED_BYTES >> 20
+        ));
+    }
     audit.samples = samples.found;
     audit
 }
@@ -162,11 +176,23 @@ async fn read_markers(store: &Store, namespace: &Namespace) -> Result<Markers, S
     }
 }
 
-/// Returns the topics to sample, the likeliest first, and those of them that probably hold tickets.
-fn suspects(
-    comparison: &Comparison<'_>,
-    marked: &BTreeSet<String>,
-) -> (Vec<String>, BTreeSet<String>) {
+/// The topics to sample.
+struct Suspects {
+    /// The topics that probably hold tickets.
+    likely: Vec<String>,
+    /// The topics whose rule may once have offloaded.
+    others: Vec<String>,
+    /// The likely topics that are reported if they cannot be read.
+    reported: BTreeSet<String>,
+}
+
+impl Suspects {
+    const fn is_empty(&self) -> bool {
+        self.likely.is_empty() && self.others.is_empty()
+    }
+}
+
+fn suspects(comparison: &Comparison<'_>, marked: &BTreeSet<String>) -> Suspects {
     let is_own = |topic: &String| {
         marked.contains(topic)
             || accepts_copies(comparison, topic)
@@ -192,10 +218,17 @@ fn suspects(
             && (policy.rule_for(topic).is_some()
                 || policy.rules_for_some_clients(topic).next().is_some())
     });
-    let suspects = likely.iter().cloned().chain(with_rule).collect();
     // With a store to ask, any other topic belongs to another deployment.
     let is_reported = |topic: &String| comparison.config.claim_check.is_none() || is_own(topic);
-    (suspects, likely.into_iter().filter(is_reported).collect())
+    Suspects {
+        reported: likely
+            .iter()
+            .filter(|it| is_reported(it))
+            .cloned()
+            .collect(),
+        likely: likely.into_iter().collect(),
+        others: with_rule.collect(),
+    }
 }
 
 /// Warns that producers can store values that a default librdkafka consumer cannot read.

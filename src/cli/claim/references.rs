@@ -7,7 +7,7 @@
 //!   cluster, and one that was copied and then deleted here is already there. In the opposite order, both reads could
 //!   miss it. A ticket that is in transit during both reads is found by the next run, while its object is in the trash.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use memchr::memmem::Finder;
@@ -23,7 +23,7 @@ use super::holders::{ClusterView, Issuers};
 use super::mirrors::OpenMirror;
 use super::progress::ProgressLine;
 use super::sources::{Selection, Sources};
-use super::topic_scan::{ScannedRecord, scan_topic};
+use super::topic_scan::{ScannedRecord, scan_topics};
 use super::{ClaimContext, cluster_namespace, read_error, store_error};
 
 /// The references read from a cluster and its mirrors, before its objects are listed.
@@ -45,6 +45,15 @@ pub(super) struct References {
     /// Whether a valid ticket names the reference store.
     uses_reference_store: bool,
     doubts: Vec<Doubt>,
+}
+
+/// The facts that one topic's records show.
+#[derive(Default)]
+struct Content {
+    has_references: bool,
+    largest_value_bytes: u64,
+    /// The address in a valid ticket whose store is not configured.
+    unknown_store: Option<String>,
 }
 
 impl References {
@@ -88,11 +97,7 @@ impl References {
             doubts: sources.doubts,
         };
         let mut unread = sources.unread;
-        for topic in sources.read {
-            if !read.read_own(&topic, context, &view, progress).await {
-                unread.insert(topic);
-            }
-        }
+        unread.extend(read.read_own(&sources.read, context, &view, progress).await);
         let issuers = Issuers {
             cluster_id: &id,
             topics: &owners,
@@ -111,39 +116,66 @@ impl References {
         Ok(read)
     }
 
-    /// Reads a topic of this cluster. Returns whether all of its references are known.
+    /// Reads topics of this cluster. Returns those whose references are not all known.
     async fn read_own(
         &mut self,
-        topic: &str,
+        topics: &BTreeSet<String>,
         context: &ClaimContext<'_>,
         view: &ClusterView<'_>,
         progress: &mut ProgressLine,
-    ) -> bool {
-        let (id, comparison) = (view.id, view.comparison);
+    ) -> Vec<String> {
         let root = Finder::new(&self.namespace.root()).into_owned();
-        let (mut has_references, mut largest_value_bytes) = (false, 0);
-        let mut unknown_store = None;
-        let scanned = scan_topic(view.cluster, id, topic, progress, |record| {
+        let names = topics.iter().map(String::as_str);
+        let contents = names.clone().map(|topic| (topic, Content::default()));
+        let mut contents: HashMap<_, _> = contents.collect();
+        let scanned = scan_topics(view.cluster, view.id, names, progress, |record| {
             let has_keys = self.tickets.add(record, &root);
-            has_references |= has_keys;
-            largest_value_bytes = largest_value_bytes.max(record.value.len() as u64);
+            let Some(content) = contents.get_mut(record.topic) else {
+                return;
+            };
+            content.has_references |= has_keys;
+            content.largest_value_bytes =
+                content.largest_value_bytes.max(record.value.len() as u64);
             if !has_keys || record.ticket.is_none() {
                 return;
             }
             // Forged tickets do not count here, or any producer could stop `gc`.
-            match context.verify(id, topic, record.batch, record.parts) {
+            match context.verify(view.id, record.topic, record.batch, record.parts) {
                 Some(Ok(verified)) => {
                     self.uses_reference_store |= verified.location.store == StoreKind::Reference;
                 }
                 Some(Err(rejection)) => {
                     if let RejectionCause::UnknownStore(address) = rejection.cause {
-                        unknown_store.get_or_insert(address);
+                        content.unknown_store.get_or_insert(address);
                     }
                 }
                 None => {}
             }
         });
-        let unreadable = match scanned.await {
+        let mut incomplete = Vec::new();
+        for (topic, scanned) in scanned.await {
+            let content = contents.remove(topic).unwrap_or_default();
+            if !self.conclude(topic, scanned, content, context, view.comparison) {
+                incomplete.push(topic.to_owned());
+            }
+        }
+        incomplete
+    }
+
+    /// Records the result of reading a topic of this cluster. Returns whether all of its references are known.
+    fn conclude(
+        &mut self,
+        topic: &str,
+        scanned: Result<u64, ReadError>,
+        Content {
+            has_references,
+            largest_value_bytes,
+            unknown_store,
+        }: Content,
+        context: &ClaimContext<'_>,
+        comparison: &Comparison<'_>,
+    ) -> bool {
+        let unreadable = match scanned {
             Ok(unreadable) => unreadable,
             Err(error) => {
                 self.doubts
@@ -180,11 +212,12 @@ impl References {
         let mirror = mirror.map_err(|error| error.to_string())?;
         let root = Finder::new(&self.namespace.root()).into_owned();
         let topics = self.mirror_topics.entry(mirror.id.clone()).or_default();
-        for topic in mirror.all_topics()? {
-            let scanned = scan_topic(&mirror.cluster, &mirror.id, topic, progress, |record| {
-                self.tickets.add(record, &root);
-            });
-            match scanned.await {
+        let all = mirror.all_topics()?;
+        let scanned = scan_topics(&mirror.cluster, &mirror.id, all, progress, |record| {
+            self.tickets.add(record, &root);
+        });
+        for (topic, scanned) in scanned.await {
+            match scanned {
                 Ok(0) => topics.insert(topic.to_owned()),
                 Err(ReadError::NoTopic(_)) => continue,
                 Ok(_) => return Err(format!("topic {topic} has batches that cannot be read")),

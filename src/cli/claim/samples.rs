@@ -1,10 +1,11 @@
 //! Samples the oldest and newest tickets of topics, within fixed limits of time and bytes.
 
-use std::ops::Range;
+use std::cell::Cell;
+use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
-use sizegate_cluster::{Cluster, ReadError, TopicReader};
+use futures_util::StreamExt as _;
+use sizegate_cluster::{Cluster, PartitionRange, ReadError, Readers, TopicReader, concurrently};
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::claims::keys::SeenTicket;
 use sizegate_protocol::batch::RecordParts;
@@ -20,13 +21,15 @@ use super::tickets::{key_id_of, mark_of};
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// The time that one partition may be without a leader.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
-const CONCURRENT_TOPICS: usize = 8;
 const MAX_PARTITIONS: usize = 8;
 /// The number of offsets searched at either end of a partition. The smaller window usually finds the newest ticket.
 const WINDOWS: [i64; 2] = [16, 1_000];
 /// The maximum number of bytes read per window.
-const MAX_WINDOW_BYTES: usize = 4 << 20;
+const MAX_WINDOW_BYTES: u64 = 4 << 20;
 const FETCH_BYTES: u32 = 256 << 10;
+/// The bytes that all unlikely topics share, and the least that one of them gets.
+pub(super) const SHARED_BYTES: u64 = 16 << 20;
+const MIN_SHARE_BYTES: u64 = 48 << 10;
 const MAX_BATCH_BYTES: u32 = 16 << 20;
 /// The maximum length of a configured key id.
 const MAX_KEY_ID_CHARS: usize = 32;
@@ -45,42 +48,55 @@ pub(super) struct Samples {
     pub found: Vec<Sample>,
     /// The topics that could not be read, each with the reason.
     pub unread: Vec<(String, String)>,
+    /// The number of unlikely topics for which no bytes or no time were left.
+    pub unsampled: u64,
 }
 
-/// Samples these topics in order until the time limit is reached.
+/// Samples topics in order until the time limit is reached: first the `likely` ones, and then `others`, which share
+/// [`SHARED_BYTES`].
 pub(super) async fn sample(
     cluster: &Cluster,
-    topics: &[String],
+    (likely, others): (&[String], &[String]),
     namespace: &Namespace,
     keys: Option<(&Keys, &Verifier)>,
 ) -> Samples {
-    let deadline = deadline_in(TIME_LIMIT);
-    let reads = stream::iter(topics).map(|topic| async move {
-        let sampler = Sampler {
-            topic,
-            namespace,
-            keys,
-        };
-        let read = if tokio::time::Instant::now() < deadline {
-            tokio::time::timeout_at(deadline, sampler.read(cluster))
-                .await
-                .ok()
-        } else {
-            None
-        };
-        (topic, read)
-    });
-    let mut reads = reads.buffered(CONCURRENT_TOPICS);
-    let mut samples = Samples::default();
-    while let Some((topic, read)) = reads.next().await {
+    let (readers, deadline) = (cluster.readers(), deadline_in(TIME_LIMIT));
+    let share_bytes = SHARED_BYTES.checked_div(others.len() as u64);
+    let share_bytes = share_bytes.unwrap_or(0).max(MIN_SHARE_BYTES);
+    let (own_bytes, shared_bytes) = (Cell::new(u64::MAX), Cell::new(SHARED_BYTES));
+    let likely = likely.iter().map(|topic| (topic, u64::MAX, &own_bytes));
+    let others = others
+        .iter()
+        .map(|topic| (topic, share_bytes, &shared_bytes));
+    let reads = concurrently(
+        likely.chain(others),
+        async |(topic, max_bytes, left_bytes)| {
+            let sampler = Sampler {
+                topic,
+                namespace,
+                keys,
+                max_bytes,
+                left_bytes,
+            };
+            let mut read = None;
+            if tokio::time::Instant::now() < deadline && left_bytes.get() > 0 {
+                let timed = tokio::time::timeout_at(deadline, sampler.read(&readers)).await;
+                read = timed.ok().and_then(Result::transpose);
+            }
+            (topic, max_bytes == u64::MAX, read)
+        },
+    );
+    let (mut reads, mut samples) = (pin!(reads), Samples::default());
+    while let Some((topic, is_likely, read)) = reads.next().await {
         match read {
             Some(Ok(found)) => samples.found.extend(found),
             Some(Err(ReadError::NoTopic(_))) => {}
             Some(Err(error)) => samples.unread.push((topic.clone(), error.to_string())),
-            None => {
+            None if is_likely => {
                 let why = format!("the time limit of {} s was reached", TIME_LIMIT.as_secs());
                 samples.unread.push((topic.clone(), why));
             }
+            None => samples.unsampled = samples.unsampled.saturating_add(1),
         }
     }
     samples
@@ -90,67 +106,91 @@ struct Sampler<'a> {
     topic: &'a str,
     namespace: &'a Namespace,
     keys: Option<(&'a Keys, &'a Verifier)>,
+    /// The bytes after which no further window of this topic is searched.
+    max_bytes: u64,
+    /// The bytes that this topic and others may still read.
+    left_bytes: &'a Cell<u64>,
 }
 
 impl Sampler<'_> {
-    async fn read(&self, cluster: &Cluster) -> Result<Vec<Sample>, ReadError> {
-        let reader = cluster.reader(self.topic).await?;
-        let mut reader = reader
-            .fetch_bytes(FETCH_BYTES)
+    /// Returns the bytes of one window. A topic's share covers the three windows of at least one partition.
+    fn window_bytes(&self) -> u64 {
+        MAX_WINDOW_BYTES.min(self.max_bytes / 3)
+    }
+
+    /// Returns `None` if the shared bytes ran out before anything was read.
+    async fn read(&self, readers: &Readers) -> Result<Option<Vec<Sample>>, ReadError> {
+        let window_bytes = u32::try_from(self.window_bytes()).unwrap_or(u32::MAX);
+        let mut reader = (readers.open(self.topic).await?)
+            .fetch_bytes(FETCH_BYTES.min(window_bytes))
             .largest_batch(MAX_BATCH_BYTES)
             .stall_timeout(PARTITION_TIMEOUT);
         let mut found = Vec::new();
-        let mut sampled = 0_usize;
-        for partition in reader.partitions() {
-            let (start, end) = reader.start_and_end(partition).await?;
-            if start >= end {
-                continue;
-            }
-            let [_, widest] = WINDOWS;
-            let head = start..end.min(start.saturating_add(widest));
-            found.extend(self.search(&mut reader, partition, head, true).await?);
+        let ranges = reader.ranges(&reader.partitions()).await?;
+        if self.left_bytes.get() == 0 {
+            return Ok(None);
+        }
+        let filled = ranges.iter().filter(|range| !range.offsets.is_empty());
+        for range in filled.take(MAX_PARTITIONS) {
+            let ([_, widest], mut head) = (WINDOWS, range.clone());
+            head.offsets.end = head
+                .offsets
+                .end
+                .min(head.offsets.start.saturating_add(widest));
+            found.extend(self.search(&mut reader, head, true).await?);
             for window in WINDOWS {
-                let tail = start.max(end.saturating_sub(window))..end;
-                if let Some(newest) = self.search(&mut reader, partition, tail, false).await? {
+                if let Some(newest) = self
+                    .search(&mut reader, range.newest(window), false)
+                    .await?
+                {
                     found.push(newest);
                     break;
                 }
             }
-            sampled = sampled.saturating_add(1);
-            if sampled >= MAX_PARTITIONS {
-                break;
-            }
         }
-        Ok(found)
+        Ok(Some(found))
     }
 
     /// Returns the first or the last ticket in a range of offsets.
     async fn search(
         &self,
         reader: &mut TopicReader,
-        partition: i32,
-        offsets: Range<i64>,
+        range: PartitionRange,
         wants_first: bool,
     ) -> Result<Option<Sample>, ReadError> {
-        let mut scan = reader.scan_range(partition, offsets.clone(), MAX_BATCH_BYTES.into());
-        let (mut last, mut bytes) = (None, 0_usize);
-        while bytes < MAX_WINDOW_BYTES
+        let (partition, start) = (range.partition, range.offsets.start);
+        let before_bytes = reader.received_bytes();
+        if before_bytes >= self.max_bytes || self.left_bytes.get() == 0 {
+            return Ok(None);
+        }
+        let mut scan = reader.scan([range], MAX_BATCH_BYTES.into());
+        let (mut found, mut bytes) = (None, 0_u64);
+        while !(wants_first && found.is_some())
             && let Some(scanned) = scan.next().await?
         {
-            bytes = bytes.saturating_add(scanned.stored.bytes.len());
-            let Ok(batch) = scanned.opened else { continue };
-            let samples = batch
-                .parts()
-                .filter_map(|(_, parts)| self.ticket(&batch, &parts, partition));
-            // A batch may start before the log does.
-            for sample in samples.filter(|sample| sample.seen.offset >= offsets.start) {
-                if wants_first {
-                    return Ok(Some(sample));
+            if let Ok(batch) = &scanned.opened {
+                let parts = batch.parts();
+                let samples = parts.filter_map(|(_, parts)| self.ticket(batch, &parts, partition));
+                // A batch may start before the log does.
+                let mut samples = samples.filter(|sample| sample.seen.offset >= start);
+                found = if wants_first {
+                    samples.next()
+                } else {
+                    samples.last()
                 }
-                last = Some(sample);
+                .or(found);
+            }
+            // The window ends before another batch of this size would exceed it.
+            let batch_bytes = scanned.stored.bytes.len() as u64;
+            bytes = bytes.saturating_add(batch_bytes);
+            if bytes.saturating_add(batch_bytes) > self.window_bytes() {
+                break;
             }
         }
-        Ok(last)
+        drop(scan);
+        let read_bytes = reader.received_bytes().saturating_sub(before_bytes);
+        (self.left_bytes).update(|bytes| bytes.saturating_sub(read_bytes));
+        Ok(found)
     }
 
     /// Returns a record's ticket, if it was issued for this topic or for a trusted origin. Other copies are never

@@ -1,7 +1,10 @@
-//! Reads every record of a topic, for the commands that search for the references to objects.
+//! Reads every record of some topics, for the commands that search for the references to objects.
 
+use std::cell::RefCell;
+
+use futures_util::StreamExt as _;
 use memchr::memmem::Finder;
-use sizegate_cluster::{Cluster, ReadError};
+use sizegate_cluster::{Cluster, ReadError, Readers, concurrently};
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::count::Count as _;
 use sizegate_ticket::{OpenBatch, Ticket};
@@ -14,6 +17,7 @@ const MAX_KEY_BYTES: usize = 1024;
 
 /// A record that has a value.
 pub(super) struct ScannedRecord<'a> {
+    pub topic: &'a str,
     pub partition: i32,
     pub batch: &'a OpenBatch,
     pub parts: &'a RecordParts,
@@ -39,21 +43,44 @@ impl ScannedRecord<'_> {
     }
 }
 
-/// Reads every record that the partitions' leaders have when the scan starts. That includes aborted transactions, and
-/// the overwritten records that the log cleaner has not removed yet. Returns the number of unreadable batches.
-pub(super) async fn scan_topic(
+/// Reads several topics at a time: every record that the partitions' leaders have when a topic's turn comes. That includes
+/// aborted transactions, and the overwritten records that the log cleaner has not removed yet. Returns the topics in their
+/// order, each with its number of unreadable batches.
+pub(super) async fn scan_topics<'a>(
     cluster: &Cluster,
     cluster_id: &str,
-    topic: &str,
+    topics: impl IntoIterator<Item = &'a str>,
     progress: &mut ProgressLine,
-    mut visit: impl FnMut(&ScannedRecord<'_>),
+    visit: impl FnMut(&ScannedRecord<'_>),
+) -> Vec<(&'a str, Result<u64, ReadError>)> {
+    let (readers, progress, visit) = (
+        cluster.readers(),
+        RefCell::new(progress),
+        RefCell::new(visit),
+    );
+    let scans = concurrently(topics, async |topic| {
+        (
+            topic,
+            scan_topic(&readers, cluster_id, topic, &progress, &visit).await,
+        )
+    });
+    scans.collect().await
+}
+
+async fn scan_topic(
+    readers: &Readers,
+    cluster_id: &str,
+    topic: &str,
+    progress: &RefCell<&mut ProgressLine>,
+    visit: &RefCell<impl FnMut(&ScannedRecord<'_>)>,
 ) -> Result<u64, ReadError> {
     let stuck = |why: String| ReadError::Stuck {
         place: topic.to_owned(),
         why,
     };
-    let mut reader = cluster.reader(topic).await?;
-    if reader.partitions().is_empty() {
+    let mut reader = readers.open(topic).await?;
+    let partitions = reader.partitions();
+    if partitions.is_empty() {
         return Err(stuck(
             "the broker lists no partitions for the topic".to_owned(),
         ));
@@ -63,25 +90,35 @@ pub(super) async fn scan_topic(
             "the bootstrap servers belong to two clusters, {cluster_id} and {other}"
         )));
     }
-    for partition in reader.partitions() {
-        reader.await_replication(partition).await?;
-    }
-    let (mut scan, mut unreadable_batches) = (reader.scan(MAX_DECODED_BATCH_BYTES), 0u64);
+    reader.await_replication(&partitions).await?;
+    let ranges = reader.ranges(&partitions).await?;
+    let (mut scan, mut unreadable_batches) = (reader.scan(ranges, MAX_DECODED_BATCH_BYTES), 0u64);
     while let Some(batch) = scan.next().await? {
         match &batch.opened {
-            Ok(opened) => visit_batch(opened, batch.partition, &mut visit),
+            Ok(opened) => visit_batch(
+                topic,
+                batch.stored.partition,
+                opened,
+                &mut *visit.borrow_mut(),
+            ),
             Err(_) => unreadable_batches.increment(),
         }
-        progress.update(|| scan.progress());
+        progress.borrow_mut().update(|| scan.batches.progress());
     }
     Ok(unreadable_batches)
 }
 
-fn visit_batch(batch: &OpenBatch, partition: i32, visit: &mut impl FnMut(&ScannedRecord<'_>)) {
+fn visit_batch(
+    topic: &str,
+    partition: i32,
+    batch: &OpenBatch,
+    visit: &mut impl FnMut(&ScannedRecord<'_>),
+) {
     for (_, parts) in batch.parts() {
         let value = parts.value.clone();
         if let Some(value) = value.and_then(|range| batch.records().get(range)) {
             visit(&ScannedRecord {
+                topic,
                 partition,
                 batch,
                 parts: &parts,

@@ -1,9 +1,9 @@
 //! Reads the topic that records return to, to find those that are already back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use sha2::{Digest as _, Sha256};
-use sizegate_cluster::{Position, TopicReader};
+use sizegate_cluster::{PartitionRange, Position, ReadError, TopicReader};
 use sizegate_protocol::batch::{BatchHeader, RecordParts};
 use sizegate_ticket::OpenBatch;
 use uuid::Uuid;
@@ -13,6 +13,8 @@ use crate::cli::batches::Source;
 
 /// The attribute of a batch whose timestamps the broker has replaced.
 const LOG_APPEND_TIME: i16 = 0x08;
+/// The bytes that are asked of a partition to get its first batch. A larger one needs a request of its own.
+const FIRST_BATCH_BYTES: u32 = 64 << 10;
 
 /// A digest of the fields that identify a record.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -51,26 +53,35 @@ pub(in crate::cli) struct Origin<'a> {
     topic: &'a str,
     source: &'a Source<'a>,
     reader: TopicReader,
-    /// A reader that fetches one batch at a time.
-    sampler: TopicReader,
     is_compacted: bool,
 }
 
 impl<'a> Origin<'a> {
+    /// Opens the topic for a command that only lists records.
     pub(in crate::cli) async fn open(
         topic: &'a str,
         source: &'a Source<'a>,
     ) -> Result<Self, String> {
-        let reader = source.reader(topic).await?;
+        Ok(Self {
+            topic,
+            source,
+            reader: source.reader(topic).await?,
+            is_compacted: false,
+        })
+    }
+
+    /// Opens the topic, and reads what [`Origin::obstacle`] needs.
+    pub(in crate::cli) async fn open_for_redrive(
+        topic: &'a str,
+        source: &'a Source<'a>,
+    ) -> Result<Self, String> {
+        let origin = Self::open(topic, source).await?;
         let is_compacted = source.cluster.is_compacted(topic).await;
         let is_compacted =
             is_compacted.map_err(|error| format!("the cluster could not be read: {error}"))?;
         Ok(Self {
-            topic,
-            source,
-            reader,
-            sampler: source.reader(topic).await?.fetch_bytes(1),
             is_compacted: is_compacted == Some(true),
+            ..origin
         })
     }
 
@@ -83,96 +94,124 @@ impl<'a> Origin<'a> {
         self.reader.partitions()
     }
 
-    pub(in crate::cli) async fn offset(
+    fn describe(&self) -> impl Fn(ReadError) -> String + use<'a> {
+        let source = self.source;
+        |error| source.describe(&error)
+    }
+
+    /// Returns the offsets that these partitions have. With `will_write`, it first waits until the last writes of an interrupted
+    /// run are readable, so that they are not sent again.
+    pub(in crate::cli) async fn ranges(
         &mut self,
-        partition: i32,
-        at: Position,
-    ) -> Result<i64, String> {
-        let offset = self.reader.offset(partition, at).await;
-        offset.map_err(|error| self.source.describe(&error))
+        partitions: &[i32],
+        will_write: bool,
+    ) -> Result<Vec<PartitionRange>, String> {
+        let describe = self.describe();
+        if will_write {
+            let replicated = self.reader.await_replication(partitions).await;
+            replicated.map_err(&describe)?;
+        }
+        self.reader.ranges(partitions).await.map_err(describe)
     }
 
-    /// Waits until the last write of an interrupted run is readable, so that it is not sent again.
-    pub(in crate::cli) async fn await_replication(&mut self, partition: i32) -> Result<(), String> {
-        let replicated = self.reader.await_replication(partition).await;
-        replicated.map_err(|error| self.source.describe(&error))
-    }
-
-    /// Visits the records of a partition from this offset to its end. Returns the partition's start offset afterwards: records
-    /// below it are deleted, and may not have been visited.
+    /// Visits the records in these ranges, with their partitions. Returns each partition's range afterwards: records below it are
+    /// deleted, and may not have been visited.
     pub(in crate::cli) async fn read(
         &mut self,
-        partition: i32,
-        from: i64,
-        mut visit: impl FnMut(&OpenBatch, &RecordParts),
-    ) -> Result<i64, String> {
-        let offsets = from..self.offset(partition, Position::End).await?;
-        let mut batches = self
-            .source
-            .range(self.topic, &mut self.reader, partition, offsets);
-        while let Some((_, batch)) = batches.next().await? {
-            batch.parts().for_each(|(_, parts)| visit(&batch, &parts));
+        mut ranges: Vec<PartitionRange>,
+        mut visit: impl FnMut(i32, &OpenBatch, &RecordParts),
+    ) -> Result<Vec<PartitionRange>, String> {
+        let source = self.source;
+        let mut batches = source.batches(self.topic, &mut self.reader, ranges.clone());
+        while let Some((partition, batch)) = batches.next().await? {
+            for (_, parts) in batch.parts() {
+                visit(partition, &batch, &parts);
+            }
         }
         drop(batches);
-        self.offset(partition, Position::Start).await
+        self.reset_to_log_starts(&mut ranges).await?;
+        Ok(ranges)
     }
 
-    /// Reads the outcomes of the transactions of the records at these offsets.
+    async fn reset_to_log_starts(&mut self, ranges: &mut [PartitionRange]) -> Result<(), String> {
+        let wanted = Vec::from_iter(ranges.iter().map(|it| (it.partition, Position::Start)));
+        let starts = self.reader.offsets(&wanted).await;
+        for (range, start) in ranges.iter_mut().zip(starts.map_err(self.describe())?) {
+            range.offsets.start = start;
+        }
+        Ok(())
+    }
+
+    /// Reads the outcomes of the transactions of the records at some offsets of each range's partition.
     pub(in crate::cli) async fn outcomes(
         &mut self,
-        partition: i32,
-        offsets: BTreeSet<i64>,
-    ) -> Result<Outcomes, String> {
-        let end = self.offset(partition, Position::End).await?;
-        let mut batches =
-            self.reader
-                .batches(partition, offsets.first().copied().unwrap_or(end), end);
-        let mut outcomes = Outcomes::of(offsets);
-        while !outcomes.is_complete()
-            && let Some(batch) = batches
-                .next()
-                .await
-                .map_err(|error| self.source.describe(&error))?
-        {
-            self.source.pace(batch.bytes.len()).await;
+        ranges: &[PartitionRange],
+        offsets: BTreeMap<i32, BTreeSet<i64>>,
+    ) -> Result<HashMap<i32, Outcomes>, String> {
+        let (source, describe) = (self.source, self.describe());
+        let mut batches = self.reader.batches(ranges.iter().filter_map(|range| {
+            let first = *offsets.get(&range.partition)?.first()?;
+            Some(PartitionRange::new(
+                range.partition,
+                first..range.offsets.end,
+            ))
+        }));
+        let all = offsets.into_iter().map(|(at, it)| (at, Outcomes::of(it)));
+        let mut all: HashMap<_, _> = all.collect();
+        while let Some(batch) = batches.next().await.map_err(&describe)? {
+            source.pace(batch.bytes.len()).await;
+            let outcomes = all.entry(batch.partition).or_default();
             outcomes.add(&batch);
+            if outcomes.is_complete() {
+                batches.skip_partition();
+            }
         }
-        Ok(outcomes)
+        Ok(all)
     }
 
-    /// Returns an offset from which on the partition has all records with this timestamp or a later one.
-    pub(in crate::cli) async fn offset_since(
+    /// Shortens each range that has a time, so that it still has all records with that timestamp or a later one.
+    pub(in crate::cli) async fn shorten(
         &mut self,
-        partition: i32,
-        since_ms: i64,
-    ) -> Result<i64, String> {
-        let end = self.offset(partition, Position::End).await?;
-        let found = self.offset(partition, Position::Time(since_ms)).await?;
-        let start = self.offset(partition, Position::Start).await?;
-        // The broker searches only the first segment that had such a record, and finds nothing if that record is deleted.
-        Ok(if found >= end && start > 0 {
-            start
-        } else {
-            found
-        })
+        ranges: &mut [PartitionRange],
+        since_ms: impl Fn(i32) -> Option<i64>,
+    ) -> Result<(), String> {
+        let partitions = ranges.iter().map(|range| range.partition);
+        let wanted = partitions.filter_map(|at| Some((at, Position::Time(since_ms(at)?))));
+        let wanted = Vec::from_iter(wanted);
+        let found = self.reader.offsets(&wanted).await;
+        let found = found.map_err(self.describe())?;
+        let found: HashMap<_, _> = wanted.iter().map(|(at, _)| *at).zip(found).collect();
+        self.reset_to_log_starts(ranges).await?;
+        for PartitionRange { partition, offsets } in ranges {
+            offsets.start = match found.get(partition) {
+                Some(&offset) if (0..offsets.end).contains(&offset) => offset,
+                // The broker searches only the first segment that had such a record, and finds nothing if that record is deleted.
+                Some(_) if offsets.start == 0 => offsets.end,
+                _ => offsets.start,
+            };
+        }
+        Ok(())
     }
 
-    /// Returns the first record of the partition's first batch, or `None` if the partition is empty.
-    pub(in crate::cli) async fn oldest_record(
-        &mut self,
-        partition: i32,
-    ) -> Result<Option<OldestRecord>, String> {
-        let start = self.offset(partition, Position::Start).await?;
-        let offsets = start..self.offset(partition, Position::End).await?;
-        let mut batches = self
-            .source
-            .range(self.topic, &mut self.sampler, partition, offsets);
-        Ok(batches.next().await?.and_then(|(_, batch)| {
-            Some(OldestRecord {
-                timestamp_ms: timestamp_ms(batch.header(), &batch.parts().next()?.1),
-                has_append_time: batch.header().attributes & LOG_APPEND_TIME != 0,
-            })
-        }))
+    /// Returns the first record of each range's first batch. A partition without records has no entry.
+    pub(in crate::cli) async fn oldest_records(
+        &self,
+        ranges: Vec<PartitionRange>,
+    ) -> Result<HashMap<i32, OldestRecord>, String> {
+        let mut reader = self.reader.clone().fetch_bytes(FIRST_BATCH_BYTES);
+        let mut batches = self.source.batches(self.topic, &mut reader, ranges);
+        let mut oldest = HashMap::new();
+        while let Some((partition, batch)) = batches.next().await? {
+            oldest.extend(batch.parts().next().map(|(_, parts)| {
+                let record = OldestRecord {
+                    timestamp_ms: timestamp_ms(batch.header(), &parts),
+                    has_append_time: batch.header().attributes & LOG_APPEND_TIME != 0,
+                };
+                (partition, record)
+            }));
+            batches.skip_partition();
+        }
+        Ok(oldest)
     }
 
     /// Returns the reason why no record can return to this partition.

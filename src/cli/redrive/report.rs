@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use sizegate_protocol::text::{counted, grouped, row, shell_command, table};
 
 use super::withheld::{Omitted, Withheld};
-use crate::cli::output::{CommandOutput, exit_code};
+use crate::cli::output::{CommandOutput, ToJson, WithRecords, exit_code};
 
 /// The maximum number of lines in one list of the text output. The JSON output is complete.
 const MAX_SHOWN: usize = 20;
@@ -49,7 +49,7 @@ impl RedriveOutcome {
 }
 
 /// A record that waits in another topic to be redriven.
-pub(in crate::cli) trait Redrivable {
+pub(in crate::cli) trait Redrivable: ToJson {
     /// The command that has `redrive` as a subcommand.
     const COMMAND: &str;
     /// The heading for the records that cannot be redriven.
@@ -57,9 +57,21 @@ pub(in crate::cli) trait Redrivable {
 
     /// Describes why the record cannot be redriven, with a final line break.
     fn describe_obstacle(&self, why: &str) -> String;
+}
 
-    /// Describes the record as JSON, without its key or value.
-    fn to_json(&self) -> Value;
+impl<R: ToJson> ToJson for (R, RedriveOutcome) {
+    fn to_json(&self) -> Value {
+        let (mut record, outcome) = (self.0.to_json(), &self.1);
+        if let Value::Object(fields) = &mut record {
+            fields.insert("fate".to_owned(), json!(outcome.label()));
+            let reason = outcome.withheld().map(Withheld::label);
+            fields.insert("withheld".to_owned(), json!(reason));
+            if let RedriveOutcome::Impossible(why) = outcome {
+                fields.insert("why".to_owned(), json!(why));
+            }
+        }
+        record
+    }
 }
 
 /// Joins the first entries of a list, and counts the others.
@@ -78,10 +90,10 @@ pub(in crate::cli) fn abridged(mut entries: impl Iterator<Item = String>) -> Str
 pub(in crate::cli) fn report<R: Redrivable>(
     topic: &str,
     is_applied: bool,
-    outcomes: &[(R, RedriveOutcome)],
+    outcomes: Vec<(R, RedriveOutcome)>,
     unselected: usize,
     arguments: &str,
-) -> CommandOutput {
+) -> CommandOutput<WithRecords<(R, RedriveOutcome)>> {
     let count = |label| {
         outcomes
             .iter()
@@ -143,30 +155,20 @@ pub(in crate::cli) fn report<R: Redrivable>(
             &format!("sizegate {command} redrive {topic} --apply{arguments}"),
         );
     }
-    let records = outcomes.iter().map(|(record, outcome)| {
-        let mut record = record.to_json();
-        if let Value::Object(fields) = &mut record {
-            fields.insert("fate".to_owned(), json!(outcome.label()));
-            let reason = outcome.withheld().map(Withheld::label);
-            fields.insert("withheld".to_owned(), json!(reason));
-            if let RedriveOutcome::Impossible(why) = outcome {
-                fields.insert("why".to_owned(), json!(why));
-            }
-        }
-        record
-    });
     CommandOutput {
         text,
-        json: omitted.add_to(json!({
-            "topic": topic,
-            "applied": is_applied,
-            "back_before": before,
-            "ready": ready,
-            "back": back,
-            "not": not,
-            "erased": erased,
-            "records": records.collect::<Vec<Value>>(),
-        })),
+        json: WithRecords {
+            summary: omitted.add_to(json!({
+                "topic": topic,
+                "applied": is_applied,
+                "back_before": before,
+                "ready": ready,
+                "back": back,
+                "not": not,
+                "erased": erased,
+            })),
+            records: outcomes,
+        },
         exit: exit_code(not > 0 || ready > 0 || omitted.needs_decision(), false),
     }
 }

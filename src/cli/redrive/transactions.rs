@@ -99,6 +99,7 @@ mod tests {
         let mut outcomes = Outcomes::of([9, 10, 11, 12, 15].into());
         for (offset, batch) in (10..).zip(log) {
             outcomes.add(&StoredBatch {
+                partition: 0,
                 base_offset: offset,
                 last_offset: offset,
                 bytes: batch.build(),

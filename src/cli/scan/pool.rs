@@ -29,11 +29,19 @@ const MAX_WORKERS: usize = 8;
 
 const KIB: usize = 1024;
 
+/// The read-ahead capacity in KiB, which the pools of all topics share.
+pub(super) struct Capacity(Arc<Semaphore>);
+
+impl Capacity {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(AHEAD_BYTES / KIB)))
+    }
+}
+
 /// The workers for one topic.
 pub(super) struct Pool {
     chunks: UnboundedSender<Chunk>,
     workers: Vec<JoinHandle<TopicTally>>,
-    /// The remaining read-ahead capacity in KiB.
     capacity: Arc<Semaphore>,
     next: Vec<StoredBatch>,
     next_bytes: usize,
@@ -41,9 +49,8 @@ pub(super) struct Pool {
     dispatched: u64,
 }
 
-/// Consecutive batches of one partition.
+/// Consecutive batches.
 struct Chunk {
-    partition: i32,
     /// The number of preceding batches, so that sampling does not depend on which worker gets the chunk.
     first_index: u64,
     batches: Vec<StoredBatch>,
@@ -54,8 +61,13 @@ struct Chunk {
 type ChunkQueue = Arc<Mutex<UnboundedReceiver<Chunk>>>;
 
 impl Pool {
-    pub(super) fn new(shared: &Arc<Shared>, topic: &str, tally: impl Fn() -> TopicTally) -> Self {
-        let (mut pool, waiting) = Self::without_workers();
+    pub(super) fn new(
+        shared: &Arc<Shared>,
+        topic: &str,
+        capacity: &Capacity,
+        tally: impl Fn() -> TopicTally,
+    ) -> Self {
+        let (mut pool, waiting) = Self::without_workers(capacity);
         let waiting = Arc::new(Mutex::new(waiting));
         let confirmed = ConfirmationCache::default();
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
@@ -76,12 +88,12 @@ impl Pool {
         pool
     }
 
-    fn without_workers() -> (Self, UnboundedReceiver<Chunk>) {
+    fn without_workers(capacity: &Capacity) -> (Self, UnboundedReceiver<Chunk>) {
         let (chunks, waiting) = unbounded_channel();
         let pool = Self {
             chunks,
             workers: Vec::new(),
-            capacity: Arc::new(Semaphore::new(AHEAD_BYTES / KIB)),
+            capacity: Arc::clone(&capacity.0),
             next: Vec::new(),
             next_bytes: 0,
             dispatched: 0,
@@ -89,23 +101,16 @@ impl Pool {
         (pool, waiting)
     }
 
-    /// Queues the next batch of a partition. Waits if the workers are behind.
-    pub(super) async fn submit(&mut self, partition: i32, batch: StoredBatch) {
+    /// Queues the next batch. Waits if the workers are behind.
+    pub(super) async fn submit(&mut self, batch: StoredBatch) {
         self.next_bytes.increase_by(batch.bytes.len());
         self.next.push(batch);
         if self.next_bytes >= CHUNK_BYTES {
-            self.dispatch(partition).await;
+            self.dispatch().await;
         }
     }
 
-    /// Flushes the queued batches at the end of a partition.
-    pub(super) async fn end_partition(&mut self, partition: i32) {
-        if !self.next.is_empty() {
-            self.dispatch(partition).await;
-        }
-    }
-
-    async fn dispatch(&mut self, partition: i32) {
+    async fn dispatch(&mut self) {
         let batches = std::mem::take(&mut self.next);
         let bytes = std::mem::take(&mut self.next_bytes);
         // A batch larger than the whole capacity takes all of it.
@@ -121,7 +126,6 @@ impl Pool {
         self.dispatched.increase_by(batches.len() as u64);
         // If no worker is left, `finish` reports the error.
         let _ = self.chunks.send(Chunk {
-            partition,
             first_index,
             batches,
             _capacity: capacity,
@@ -129,7 +133,8 @@ impl Pool {
     }
 
     /// Waits for the workers and merges their results.
-    pub(super) async fn finish(self) -> Result<TopicTally, String> {
+    pub(super) async fn finish(mut self) -> Result<TopicTally, String> {
+        self.dispatch().await;
         drop(self.chunks);
         let mut all: Option<TopicTally> = None;
         for worker in self.workers {
@@ -154,20 +159,14 @@ impl Worker {
     async fn work(mut self, mut trial: DryRun, chunks: ChunkQueue) -> TopicTally {
         while let Some(chunk) = next(&chunks).await {
             for (batch, nth) in chunk.batches.iter().zip(chunk.first_index..) {
-                self.evaluate(chunk.partition, batch, nth, &mut trial).await;
+                self.evaluate(batch, nth, &mut trial).await;
             }
         }
         self.tally
     }
 
-    async fn evaluate(
-        &mut self,
-        partition: i32,
-        batch: &StoredBatch,
-        nth: u64,
-        trial: &mut DryRun,
-    ) {
-        let tally = &mut self.tally;
+    async fn evaluate(&mut self, batch: &StoredBatch, nth: u64, trial: &mut DryRun) {
+        let (tally, partition) = (&mut self.tally, batch.partition);
         let header = BatchHeader::read(&batch.bytes).ok();
         // Skip the legacy message formats, which brokers do not accept.
         let Some(header) = header.filter(|header| header.magic == 2) else {
@@ -199,6 +198,7 @@ mod tests {
 
     fn batch(bytes: usize) -> StoredBatch {
         StoredBatch {
+            partition: 0,
             base_offset: 0,
             last_offset: 0,
             bytes: Bytes::from(vec![0; bytes]),
@@ -206,12 +206,12 @@ mod tests {
     }
 
     fn accepts(pool: &mut Pool, bytes: usize) -> bool {
-        pool.submit(0, batch(bytes)).now_or_never().is_some()
+        pool.submit(batch(bytes)).now_or_never().is_some()
     }
 
     #[test]
     fn the_pool_applies_backpressure_at_the_read_ahead_limit() {
-        let (mut pool, mut waiting) = Pool::without_workers();
+        let (mut pool, mut waiting) = Pool::without_workers(&Capacity::new());
         let chunks = AHEAD_BYTES / CHUNK_BYTES;
         assert!((0..chunks).all(|_| accepts(&mut pool, CHUNK_BYTES)));
         assert!(!accepts(&mut pool, CHUNK_BYTES));
@@ -225,11 +225,11 @@ mod tests {
 
     #[test]
     fn a_batch_larger_than_the_read_ahead_limit_is_admitted_alone() {
-        let (mut pool, mut waiting) = Pool::without_workers();
+        let (mut pool, mut waiting) = Pool::without_workers(&Capacity::new());
         assert!(accepts(&mut pool, CHUNK_BYTES));
         assert!(!accepts(&mut pool, 3 * AHEAD_BYTES));
         drop(waiting);
-        (pool, waiting) = Pool::without_workers();
+        (pool, waiting) = Pool::without_workers(&Capacity::new());
         assert!(accepts(&mut pool, 3 * AHEAD_BYTES));
         assert!(!accepts(&mut pool, CHUNK_BYTES));
         drop(waiting.try_recv().unwrap());
@@ -237,11 +237,10 @@ mod tests {
     }
 
     #[test]
-    fn small_batches_are_grouped_into_chunks_and_flushed_at_the_end_of_a_partition() {
-        let (mut pool, mut waiting) = Pool::without_workers();
+    fn small_batches_are_grouped_into_chunks_and_the_rest_is_flushed() {
+        let (mut pool, mut waiting) = Pool::without_workers(&Capacity::new());
         assert!((0..100).all(|_| accepts(&mut pool, CHUNK_BYTES / 40)));
-        pool.end_partition(0).now_or_never().unwrap();
-        pool.end_partition(1).now_or_never().unwrap();
+        pool.dispatch().now_or_never().unwrap();
         let chunks: Vec<_> = std::iter::from_fn(|| waiting.try_recv().ok()).collect();
         let batches: Vec<usize> = chunks.iter().map(|chunk| chunk.batches.len()).collect();
         assert_eq!(batches, [41, 41, 18]);

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use sizegate_cluster::Position;
+use sizegate_cluster::{PartitionRange, Position};
 use sizegate_protocol::codec::Decoders;
 use sizegate_test_support::admin::{delete_records, fetch_stored};
 use sizegate_test_support::batch::random;
@@ -303,7 +303,7 @@ fn named(kafka: &Kafka, store: &Store, topic: &Topic) -> BTreeSet<String> {
         for partition in reader.partitions() {
             let start = reader.offset(partition, Position::Start).await.unwrap();
             let end = reader.offset(partition, Position::End).await.unwrap();
-            let mut batches = reader.batches(partition, start, end);
+            let mut batches = reader.batches([PartitionRange::new(partition, start..end)]);
             while let Some(stored) = batches.next().await.unwrap() {
                 let batch = OpenBatch::open(&stored.bytes, u64::MAX, &mut Decoders::new()).unwrap();
                 for (_, parts) in batch.parts() {

@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
     ShareFetchRequest, TopicName, share_fetch_request,
 };
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
+use sizegate_cluster::PartitionRange;
 use sizegate_test_support::client::{produce_request, text};
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, SharedResource, Sizegate, Topic,
@@ -383,7 +384,7 @@ fn reading_stored_batches_follows_the_leader() {
     crate::control_plane::runtime().block_on(async {
         let reader = running.cluster.reader(&topic.name).await;
         let mut reader = reader.unwrap().fetch_bytes(1);
-        let mut batches = reader.batches(0, 0, 6);
+        let mut batches = reader.batches([PartitionRange::new(0, 0..6)]);
         let mut read = Vec::new();
         while let Some(batch) = batches.next().await.unwrap() {
             read.push(batch.base_offset);
@@ -395,5 +396,53 @@ fn reading_stored_batches_follows_the_leader() {
             }
         }
         assert_eq!(read, [0, 1, 2, 3, 4, 5]);
+    });
+}
+
+/// A partition moves after it was partly read ahead, and another one before that.
+#[test]
+fn reading_ahead_from_several_leaders_misses_nothing_when_partitions_move() {
+    let trio = trio();
+    let topic = trio.kafka.create_topic(&unique("ahead"), 6, 1, &[]);
+    let bootstrap = trio.kafka.bootstrap();
+    let expected =
+        Vec::from_iter((0..6).flat_map(|partition| (0..4).map(move |offset| (partition, offset))));
+    for (partition, _) in &expected {
+        let sent = [Part::at(
+            &topic,
+            *partition,
+            batch([Record::filled(5_000)]).build(),
+        )];
+        let leader = admin::leader(&bootstrap, &topic.name, *partition);
+        assert_eq!(
+            Connection::open(leader.as_str()).produce(9, -1, &sent)[0].code,
+            0
+        );
+    }
+    let move_away = |partition| {
+        let (old, ids) = (
+            admin::leader(&bootstrap, &topic.name, partition),
+            trio.kafka.node_ids(),
+        );
+        let other = ids.iter().find(|id| trio.kafka.node(**id) != old);
+        admin::move_partition(&bootstrap, &topic.name, partition, *other.unwrap());
+    };
+    let cluster = crate::control_plane::unpolled(&bootstrap, &[]);
+    crate::control_plane::runtime().block_on(async {
+        let mut reader = cluster
+            .reader(&topic.name)
+            .await
+            .unwrap()
+            .fetch_bytes(12_000);
+        let ranges = reader.ranges(&reader.partitions()).await.unwrap();
+        move_away(4);
+        let (mut batches, mut read) = (reader.batches(ranges), Vec::new());
+        while let Some(batch) = batches.next().await.unwrap() {
+            read.push((batch.partition, batch.base_offset));
+            if read.len() == 1 {
+                move_away(2);
+            }
+        }
+        assert_eq!(read, expected);
     });
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use sizegate_cluster::{LimitsError, Lookup, ReadError};
+use sizegate_cluster::{LimitsError, Lookup, PartitionRange, ReadError};
 use sizegate_protocol::vocabulary::LimitSource;
 use sizegate_test_support::fixtures::secured::{
     DESCRIBE, DESCRIBE_CONFIGS, SESSION, allow, secured_kafka,
@@ -200,7 +200,7 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     let read_once = || {
         runtime.block_on(async {
             let mut reader = running.cluster.reader(&topic.name).await?;
-            let mut batches = reader.batches(0, 0, 1);
+            let mut batches = reader.batches([PartitionRange::new(0, 0..1)]);
             Ok(batches.next().await?.map(|batch| batch.bytes.len()))
         })
     };

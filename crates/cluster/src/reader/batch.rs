@@ -5,6 +5,8 @@ use bytes::Bytes;
 /// A record batch as the broker stores it.
 #[derive(Debug, Clone)]
 pub struct StoredBatch {
+    /// The batch's partition.
+    pub partition: i32,
     /// The offset of the first record. A legacy message has its own offset here, and a compressed one that of its last
     /// inner message.
     pub base_offset: i64,

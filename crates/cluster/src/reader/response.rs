@@ -1,6 +1,6 @@
-//! Extracts the batches from the response to a single-partition Fetch, without copying the records.
+//! Extracts the batches from the response to a Fetch of one topic, without copying the records.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -13,41 +13,68 @@ use super::batch::StoredBatch;
 /// The versions that return record batches as they are stored (Kafka 0.11) and identify topics by name.
 pub(crate) const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
 
+/// A response.
+#[derive(Debug)]
+pub(crate) struct FetchedTopic {
+    /// The size of the response.
+    pub(crate) bytes: usize,
+    /// Whether a quota delays the client's next request.
+    pub(crate) is_throttled: bool,
+    error_code: i16,
+    /// The error code and the records of each partition.
+    partitions: HashMap<i32, (i16, Bytes)>,
+}
+
+impl FetchedTopic {
+    /// Parses the body of a response.
+    pub(crate) fn read(body: &Bytes, version: i16) -> Result<Self, Malformed> {
+        let layout = FetchResponseLayout::read_body(&mut Reader::new(body), version)?;
+        let partitions = layout.partitions.iter().map(|partition| {
+            let records = body.slice(partition.records.clone().unwrap_or_default());
+            (partition.index, (partition.error_code, records))
+        });
+        Ok(Self {
+            bytes: body.len(),
+            is_throttled: Reader::new(body).int32("throttle_time_ms")? > 0,
+            error_code: layout.error_code,
+            partitions: partitions.collect(),
+        })
+    }
+
+    /// Returns one partition's result. A partition that the response omits has no records.
+    pub(crate) fn partition(&self, partition: i32) -> FetchedPartition {
+        let (error_code, records) = self.partitions.get(&partition).cloned().unwrap_or_default();
+        FetchedPartition {
+            partition,
+            error_code: match self.error_code {
+                0 => error_code,
+                code => code,
+            },
+            records,
+        }
+    }
+}
+
 /// The result of fetching one partition.
 #[derive(Debug)]
 pub(crate) struct FetchedPartition {
+    partition: i32,
     /// The top-level error code if there is one, otherwise the partition's.
     pub(crate) error_code: i16,
-    /// Whether a quota delays the client's next request.
-    pub(crate) is_throttled: bool,
     records: Bytes,
 }
 
 impl FetchedPartition {
-    /// Parses the body of a single-partition response.
-    pub(crate) fn read(body: &Bytes, version: i16) -> Result<Self, Malformed> {
-        let layout = FetchResponseLayout::read_body(&mut Reader::new(body), version)?;
-        let is_throttled = Reader::new(body).int32("throttle_time_ms")? > 0;
-        let Some(topic) = layout.topics.first() else {
-            return Ok(Self {
-                is_throttled,
-                error_code: layout.error_code,
-                records: Bytes::new(),
-            });
-        };
-        let partition = layout
-            .partitions
-            .get(topic.partitions.clone())
-            .and_then(<[_]>::first)
-            .ok_or(Malformed::new("partitions", MalformedReason::InvalidValue))?;
-        Ok(Self {
-            is_throttled,
-            error_code: match layout.error_code {
-                0 => partition.error_code,
-                code => code,
-            },
-            records: body.slice(partition.records.clone().unwrap_or_default()),
-        })
+    pub(crate) fn records_bytes(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Returns a copy that does not share the response's memory.
+    pub(crate) fn copied(&self) -> Self {
+        Self {
+            records: Bytes::copy_from_slice(&self.records),
+            ..*self
+        }
     }
 
     /// Returns the complete batches that contain offsets from `from` on. The broker may truncate the last batch.
@@ -66,6 +93,7 @@ impl FetchedPartition {
             };
             if last_offset >= from {
                 found.push_back(StoredBatch {
+                    partition: self.partition,
                     base_offset,
                     last_offset,
                     bytes: batch,
@@ -109,7 +137,7 @@ mod tests {
 
     fn fetched(records: Vec<u8>) -> FetchedPartition {
         FetchedPartition {
-            is_throttled: false,
+            partition: 0,
             error_code: 0,
             records: records.into(),
         }
@@ -144,10 +172,10 @@ mod tests {
         #[test]
         fn parsing_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300), version in FETCH_VERSIONS) {
             let body = Bytes::from(bytes);
-            if let Ok(fetched) = FetchedPartition::read(&body, version) {
-                let _ = fetched.batches(0);
+            if let Ok(fetched) = FetchedTopic::read(&body, version) {
+                let _ = fetched.partition(0).batches(0);
             }
-            let _ = FetchedPartition { error_code: 0, is_throttled: false, records: body }.batches(0);
+            let _ = FetchedPartition { partition: 0, error_code: 0, records: body }.batches(0);
         }
     }
 }

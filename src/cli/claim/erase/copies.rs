@@ -16,7 +16,7 @@ use crate::cli::claim::holders::{ClusterView, Issuers};
 use crate::cli::claim::mirrors::OpenMirror;
 use crate::cli::claim::progress::ProgressLine;
 use crate::cli::claim::tickets::Record;
-use crate::cli::claim::topic_scan::{ScannedRecord, scan_topic};
+use crate::cli::claim::topic_scan::{ScannedRecord, scan_topics};
 use crate::cli::claim::{ClaimContext, read_error, store_error};
 
 /// The maximum number of entries of each list. The rest are only counted.
@@ -218,13 +218,15 @@ impl Search<'_> {
         let doubts = doubts.map(|doubt| format!("{place}{doubt}"));
         self.found.unread.extend(doubts);
         let mut progress = ProgressLine::new();
-        for topic in &holders.read {
-            let scanned = scan_topic(view.cluster, view.id, topic, &mut progress, |record| {
-                self.note(view, mirror, topic, record);
-            });
-            let why = match scanned.await {
+        let topics = holders.read.iter().map(String::as_str);
+        let scanned = scan_topics(view.cluster, view.id, topics, &mut progress, |record| {
+            self.note(view, mirror, record);
+        });
+        for (topic, scanned) in scanned.await {
+            let why = match scanned {
                 Ok(0) => {
-                    let name = mirror.map_or_else(|| topic.clone(), |id| format!("{id}/{topic}"));
+                    let name =
+                        mirror.map_or_else(|| topic.to_owned(), |id| format!("{id}/{topic}"));
                     self.found.searched.push(name);
                     continue;
                 }
@@ -233,16 +235,15 @@ impl Search<'_> {
             };
             self.found.unread.push(format!("{place}{why}"));
         }
+        // The records of different topics have arrived in no particular order.
+        for list in [&mut self.found.sharing, &mut self.found.same_value] {
+            (list.first).sort_by(|a, b| (&a.mirror, &a.topic).cmp(&(&b.mirror, &b.topic)));
+        }
         Ok(())
     }
 
-    fn note(
-        &mut self,
-        view: &ClusterView<'_>,
-        mirror: Option<&str>,
-        topic: &str,
-        record: &ScannedRecord<'_>,
-    ) {
+    fn note(&mut self, view: &ClusterView<'_>, mirror: Option<&str>, record: &ScannedRecord<'_>) {
+        let topic = record.topic;
         let offset = record.batch.offset(record.parts).unwrap_or(-1);
         let own = self.record;
         if mirror.is_none()

@@ -70,24 +70,32 @@ impl Tombstones {
         partitions: &BTreeMap<i32, BTreeSet<i64>>,
     ) -> Result<(), ReadError> {
         let mut reader = cluster.reader(topic).await?;
-        for (&partition, offsets) in partitions {
-            let (_, end) = reader.start_and_end(partition).await?;
-            let range = offsets.first().copied().unwrap_or(end)..end;
-            let mut scan = reader.scan_range(partition, range, MAX_DECODED_BATCH_BYTES);
-            let mut latest = HashMap::<Vec<u8>, i64>::new();
-            while let Some(scanned) = scan.next().await? {
-                let Ok(batch) = &scanned.opened else { continue };
-                for (_, parts) in batch.parts() {
-                    let key = parts.key.clone().and_then(|key| batch.records().get(key));
-                    match key.zip(batch.offset(&parts)) {
-                        Some((key, offset)) if offsets.contains(&offset) => {
-                            latest.insert(key.to_vec(), offset)
-                        }
-                        Some((key, _)) => latest.remove(key),
-                        None => None,
-                    };
-                }
+        let mut ranges = reader
+            .ranges(&Vec::from_iter(partitions.keys().copied()))
+            .await?;
+        for (range, offsets) in ranges.iter_mut().zip(partitions.values()) {
+            range.offsets.start = offsets.first().copied().unwrap_or(range.offsets.end);
+        }
+        let mut scan = reader.scan(ranges, MAX_DECODED_BATCH_BYTES);
+        let mut latest = BTreeMap::<i32, HashMap<Vec<u8>, i64>>::new();
+        while let Some(scanned) = scan.next().await? {
+            let partition = scanned.stored.partition;
+            let (Ok(batch), Some(offsets)) = (&scanned.opened, partitions.get(&partition)) else {
+                continue;
+            };
+            let latest = latest.entry(partition).or_default();
+            for (_, parts) in batch.parts() {
+                let key = parts.key.clone().and_then(|key| batch.records().get(key));
+                match key.zip(batch.offset(&parts)) {
+                    Some((key, offset)) if offsets.contains(&offset) => {
+                        latest.insert(key.to_vec(), offset)
+                    }
+                    Some((key, _)) => latest.remove(key),
+                    None => None,
+                };
             }
+        }
+        for (partition, latest) in latest {
             let latest = BTreeSet::from_iter(latest.into_values()).into_iter();
             self.needed.extend(latest.map(|offset| Record {
                 topic: topic.to_owned(),

@@ -14,7 +14,7 @@ use sizegate_ticket::{ObjectKey, StoreKind, VerifiedTicket};
 use super::{MAX_KEPT, TicketCheck};
 use crate::cli::claim::ClaimContext;
 use crate::cli::claim::progress::ProgressLine;
-use crate::cli::claim::topic_scan::scan_topic;
+use crate::cli::claim::topic_scan::scan_topics;
 
 /// An object that exists although it was erased.
 #[derive(Debug, Default)]
@@ -110,19 +110,20 @@ impl Restored {
         }
         self.origins.insert(topic.to_owned());
         let mut progress = ProgressLine::new();
-        for topic in &self.origins {
-            let scan = scan_topic(cluster, cluster_id, topic, &mut progress, |record| {
-                let verdict = context.verify(cluster_id, topic, record.batch, record.parts);
-                let Some(Ok(VerifiedTicket { ticket, location })) = verdict else {
-                    return;
-                };
-                let key = (location.store, location.key);
-                let object = self.objects.get(&key);
-                if object.is_some_and(|object| ticket.at_ms > Some(object.erased_through_ms)) {
-                    self.objects.remove(&key);
-                }
-            });
-            match scan.await {
+        let topics = self.origins.iter().map(String::as_str);
+        let scans = scan_topics(cluster, cluster_id, topics, &mut progress, |record| {
+            let verdict = context.verify(cluster_id, record.topic, record.batch, record.parts);
+            let Some(Ok(VerifiedTicket { ticket, location })) = verdict else {
+                return;
+            };
+            let key = (location.store, location.key);
+            let object = self.objects.get(&key);
+            if object.is_some_and(|object| ticket.at_ms > Some(object.erased_through_ms)) {
+                self.objects.remove(&key);
+            }
+        });
+        for (_, scan) in scans.await {
+            match scan {
                 Ok(_) | Err(ReadError::NoTopic(_)) => {}
                 Err(error) => return Err(error),
             }

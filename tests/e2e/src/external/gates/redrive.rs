@@ -1,5 +1,6 @@
 //! Tests that `divert list` and `divert redrive` find diverted records and send each one back exactly once.
 
+mod order;
 mod reading;
 mod releases;
 mod repeats;

@@ -1,5 +1,6 @@
 //! Tests sizegate in front of brokers with older protocol versions, and in front of a broker that is not Apache Kafka.
 
+mod reading;
 mod redpanda;
 mod relay;
 

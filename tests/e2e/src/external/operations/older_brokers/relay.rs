@@ -2,13 +2,16 @@
 
 use std::io;
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, DescribeConfigsResponse, MetadataResponse,
+    ApiKey, ApiVersionsResponse, DescribeConfigsResponse, FetchResponse, MetadataResponse,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
+use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::tcp::{self, read_frame, write_frame};
 
 /// The maximum request size of Azure Event Hubs, which closes the connection if a request is larger.
@@ -27,6 +30,10 @@ pub struct OldBrokers {
     pub cluster_id: OnceLock<&'static str>,
     /// The configs to report with another value, or to omit.
     pub configs: OnceLock<&'static [(&'static str, Option<&'static str>)]>,
+    /// A topic of which only the batches at offset 0 are returned, as if compaction had removed the rest.
+    pub compacted: OnceLock<String>,
+    /// The total size of the Fetch responses.
+    pub fetched_bytes: AtomicUsize,
 }
 
 impl OldBrokers {
@@ -38,6 +45,8 @@ impl OldBrokers {
             rejected: Mutex::default(),
             cluster_id: OnceLock::new(),
             configs: OnceLock::new(),
+            compacted: OnceLock::new(),
+            fetched_bytes: AtomicUsize::new(0),
         });
         for broker in brokers {
             let (shared, broker) = (Arc::clone(&relay), broker.clone());
@@ -130,6 +139,27 @@ impl OldBrokers {
                     .get()
                     .map(|id| (*id).into())
                     .or(response.cluster_id);
+                response.encode(&mut frame, version).unwrap();
+            } else if api_key == ApiKey::Fetch as i16 {
+                self.fetched_bytes.fetch_add(body.len(), Relaxed);
+                let mut response = FetchResponse::decode(&mut body, version).unwrap();
+                let topics = response.responses.iter_mut();
+                let compacted = topics.filter(|it| {
+                    self.compacted
+                        .get()
+                        .is_some_and(|name| **name == **it.topic)
+                });
+                for records in compacted
+                    .flat_map(|it| &mut it.partitions)
+                    .flat_map(|it| &mut it.records)
+                {
+                    let kept = batches(records)
+                        .into_iter()
+                        .find(|batch| batch[..8] == [0; 8]);
+                    *records = records.slice(..kept.map_or(0, |batch| batch.len()));
+                    // A broker waits before it sends an empty response.
+                    std::thread::sleep(Duration::from_millis(200));
+                }
                 response.encode(&mut frame, version).unwrap();
             } else if let Some(configs) = self
                 .configs

@@ -1,0 +1,77 @@
+//! Writes the records of a redrive: those of one partition in order, and different partitions at the same time.
+//!
+//! Invariant: a partition has one write in flight, so a record is never stored before an earlier one whose write has failed.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use futures_util::future::{try_join, try_join_all};
+use sizegate_cluster::{Cluster, Producer};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+/// The total size of the records that may wait for their writes. A larger record waits alone.
+const MAX_QUEUED_BYTES: u32 = 32 << 20;
+/// The least that a record counts for.
+const MIN_RECORD_BYTES: u32 = 4 << 10;
+
+/// The queue of each partition.
+pub(in crate::cli) struct Lanes<R> {
+    queues: HashMap<i32, UnboundedSender<(R, OwnedSemaphorePermit)>>,
+    room: Arc<Semaphore>,
+}
+
+impl<R> Lanes<R> {
+    /// Queues a record of this size, once there is room for it.
+    pub(in crate::cli) async fn push(
+        &self,
+        partition: i32,
+        bytes: u64,
+        record: R,
+    ) -> Result<(), String> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let bytes = bytes.clamp(MIN_RECORD_BYTES, MAX_QUEUED_BYTES);
+        let room = Arc::clone(&self.room).acquire_many_owned(bytes).await;
+        let queued = self.queues.get(&partition).zip(room.ok());
+        let queued = queued.and_then(|(queue, room)| queue.send((record, room)).ok());
+        queued.ok_or_else(|| format!("the writer of partition {partition} has stopped"))
+    }
+}
+
+/// Calls `write` for each record that `feed` queues. The first error of `write` ends everything. After an error of `feed`, the
+/// records that it has queued are still written.
+pub(in crate::cli) async fn write_in_order<R>(
+    cluster: &Cluster,
+    partitions: &[i32],
+    feed: impl AsyncFnOnce(&Lanes<R>) -> Result<(), String>,
+    write: impl AsyncFn(&Producer, i32, R) -> Result<(), String>,
+) -> Result<(), String> {
+    let (producer, write) = (&cluster.producer(u32::MAX), &write);
+    let mut lanes = Lanes {
+        queues: HashMap::new(),
+        room: Arc::new(Semaphore::new(MAX_QUEUED_BYTES as usize)),
+    };
+    let writers = try_join_all(
+        partitions
+            .iter()
+            .map(|&partition| {
+                let (queue, mut records) = unbounded_channel();
+                lanes.queues.insert(partition, queue);
+                async move {
+                    while let Some((record, _room)) = records.recv().await {
+                        write(producer, partition, record).await?;
+                    }
+                    Ok::<_, String>(())
+                }
+            })
+            .collect::<Vec<_>>(),
+    );
+    // Dropping the queues ends the writers.
+    let feeding = async move { Ok(feed(&lanes).await) };
+    tokio::select! {
+        result = try_join(feeding, writers) => result?.0,
+        // The control plane drives the producer.
+        () = cluster.run(CancellationToken::new()) => Err("the control plane stopped unexpectedly".to_owned()),
+    }
+}
