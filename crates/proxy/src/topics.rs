@@ -264,6 +264,13 @@ pub(crate) enum OwnedKey {
 impl OwnedKey {
     /// The key that sorts before all others.
     pub(crate) const FIRST: Self = Self::Id([0; 16]);
+
+    pub(crate) fn borrowed(&self) -> TopicKey<'_> {
+        match self {
+            Self::Name(name) => TopicKey::Name(name),
+            Self::Id(id) => TopicKey::Id(*id),
+        }
+    }
 }
 
 impl From<TopicKey<'_>> for OwnedKey {

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 use self::cache::Cache;
 pub use self::cache::MAX_CACHE_AGE;
 use self::progress::ReadState;
-pub use self::progress::{PendingValue, ReadProgress, ValuePin};
+pub use self::progress::{LossWatch, PendingValue, ReadProgress, ValuePin};
 use self::reader::Reader;
 pub use self::wanted::WantedValue;
 use crate::stores::Stores;
@@ -112,6 +112,16 @@ impl ValueReader {
     pub fn is_erased(&self, wanted: &WantedValue) -> bool {
         let lost = self.reader.lock().find_lost(&wanted.key(), Instant::now());
         lost.is_some_and(|read| read.has_erased(&wanted.ticket))
+    }
+
+    /// Returns a recent read that has found this ticket's value lost or erased.
+    pub fn find_loss(&self, wanted: &WantedValue) -> Option<PendingValue> {
+        let read = self
+            .reader
+            .lock()
+            .find_lost(&wanted.key(), Instant::now())?;
+        read.has_lost(&wanted.ticket)
+            .then(|| read.subscribe(&wanted.ticket))
     }
 
     /// Starts reading a value, or joins the read that is running. If no memory is free, the read waits for it when

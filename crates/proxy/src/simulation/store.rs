@@ -23,7 +23,7 @@ use sizegate_store::simulation::{install, wall_time};
 use sizegate_test_support::Random;
 
 use super::history::claims::{Method, StoreCall};
-use super::scenario::claims::StoreFaultKind;
+use super::scenario::claims::{StoreFault, StoreFaultKind};
 use super::time::{seconds, sleep};
 use super::world::World;
 
@@ -58,8 +58,9 @@ impl SimulatedStore {
                 observer.note(
                     None,
                     format!(
-                        "the store: {:?} until {}",
+                        "the store: {:?} for {:?} until {}",
                         fault.kind,
+                        fault.ticket,
                         seconds(*fault.period.end())
                     ),
                 );
@@ -91,7 +92,10 @@ impl SimulatedStore {
         let fault = plan
             .store_faults
             .iter()
-            .find(|fault| fault.period.contains(&started_at));
+            .find(|fault| fault.period.contains(&started_at) && self.is_affected(&path, fault));
+        if matches!(method, Method::Get | Method::Head) {
+            self.world.history.lock().claims.reads.push(started_at);
+        }
         let (fault, range) = (fault.map(|fault| fault.kind), &plan.latency_ms);
         let latency_ms = match fault {
             Some(StoreFaultKind::Hang) => return std::future::pending().await,
@@ -131,6 +135,12 @@ impl SimulatedStore {
             calls.entry(path.into()).or_default().push(call);
         }
         result
+    }
+
+    fn is_affected(&self, path: &Path, fault: &StoreFault) -> bool {
+        let history = self.world.history.lock();
+        let mut paths = history.claims.tickets.values().cycle();
+        (fault.ticket).is_none_or(|index| paths.nth(index).is_some_and(|it| it == path.as_ref()))
     }
 
     fn correct_time(&self, object: &mut ObjectMeta) {

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -38,19 +38,47 @@ pub struct PendingValue {
     pins: Weak<()>,
     /// The timestamp of the subscriber's ticket.
     ticket_ms: u64,
-    erasure: Arc<KnownErasure>,
+    loss: Arc<KnownLoss>,
 }
 
-/// The erasure of a read's object. Tickets from before and after an erasure share the read, but not its outcome.
+/// The loss or erasure of a read's object. Tickets from before and after an erasure share the read, but not its outcome.
 #[derive(Debug, Default)]
-struct KnownErasure {
-    /// The first ticket timestamp that is not covered; 0 if no erasure is known.
+struct KnownLoss {
+    /// The first ticket timestamp that is not erased; 0 if no erasure is known.
     end_ms: AtomicU64,
+    /// The reason why the read has given up.
+    failure: OnceLock<Failure>,
 }
 
-impl KnownErasure {
-    fn covers(&self, ticket_ms: u64) -> bool {
+impl KnownLoss {
+    fn has_erased(&self, ticket_ms: u64) -> bool {
         ticket_ms < self.end_ms.load(Ordering::Relaxed)
+    }
+}
+
+/// Tells whether a read has found its value lost, however long ago. Unlike a [`PendingValue`], it holds no value in memory.
+#[derive(Debug, Clone)]
+pub struct LossWatch {
+    ticket_ms: u64,
+    loss: Arc<KnownLoss>,
+}
+
+impl LossWatch {
+    /// Returns the finished read, if the value is lost or erased. A watch on the result never reports a loss, so that a finding
+    /// cannot be passed on indefinitely.
+    pub fn found(&self) -> Option<PendingValue> {
+        let failure = if self.loss.has_erased(self.ticket_ms) {
+            Failure::erased()
+        } else {
+            self.loss.failure.get()?.clone()
+        };
+        Some(PendingValue {
+            progress: watch::channel(ReadProgress::Lost(failure)).1,
+            is_collected: Arc::default(),
+            pins: Weak::new(),
+            ticket_ms: self.ticket_ms,
+            loss: Arc::default(),
+        })
     }
 }
 
@@ -66,11 +94,19 @@ impl PendingValue {
         self.pins.upgrade().map(|_counted| ValuePin { _counted })
     }
 
+    /// Returns a watch that outlives the read.
+    pub fn watch_loss(&self) -> LossWatch {
+        LossWatch {
+            ticket_ms: self.ticket_ms,
+            loss: Arc::clone(&self.loss),
+        }
+    }
+
     /// Returns the current state of the read.
     pub fn progress(&self) -> ReadProgress {
         match &*self.progress.borrow() {
             ReadProgress::Again(_) | ReadProgress::Lost(_)
-                if self.erasure.covers(self.ticket_ms) =>
+                if self.loss.has_erased(self.ticket_ms) =>
             {
                 ReadProgress::Lost(Failure::erased())
             }
@@ -118,7 +154,7 @@ pub(super) struct ReadState {
     newest_ticket_ms: AtomicU64,
     /// The strong count is one more than the number of pins.
     pub(super) pins: Arc<()>,
-    erasure: Arc<KnownErasure>,
+    loss: Arc<KnownLoss>,
 }
 
 impl ReadState {
@@ -128,7 +164,7 @@ impl ReadState {
             requested_at: Mutex::new(Instant::now()),
             is_collected: Arc::default(),
             pins: Arc::default(),
-            erasure: Arc::default(),
+            loss: Arc::default(),
             newest_ticket_ms: AtomicU64::new(ticket.at_ms.unwrap_or(0)),
         }
     }
@@ -140,21 +176,35 @@ impl ReadState {
         !(is_newer && matches!(&*self.progress.borrow(), ReadProgress::Lost(_)))
     }
 
+    /// Ends the read, because its value is lost.
+    pub(super) fn give_up(&self, failure: Failure) {
+        self.loss.failure.get_or_init(|| failure.clone());
+        self.progress.send_replace(ReadProgress::Lost(failure));
+    }
+
+    /// Returns whether the read has given up, and that outcome holds for this ticket.
+    pub(super) fn has_lost(&self, ticket: &Ticket) -> bool {
+        let is_included =
+            ticket.at_ms.unwrap_or(0) <= self.newest_ticket_ms.load(Ordering::Relaxed);
+        matches!(&*self.progress.borrow(), ReadProgress::Lost(_))
+            && (is_included || self.has_erased(ticket))
+    }
+
     /// Records that the tickets up to this Unix time in milliseconds are erased.
     pub(super) fn record_erasure(&self, through_ms: u64) {
         let end_ms = through_ms.saturating_add(1);
-        self.erasure.end_ms.fetch_max(end_ms, Ordering::Relaxed);
+        self.loss.end_ms.fetch_max(end_ms, Ordering::Relaxed);
     }
 
     /// Returns whether this ticket is known to be erased.
     pub(super) fn has_erased(&self, ticket: &Ticket) -> bool {
-        self.erasure.covers(ticket.at_ms.unwrap_or(0))
+        self.loss.has_erased(ticket.at_ms.unwrap_or(0))
     }
 
     /// Returns whether every ticket that waits is erased.
     pub(super) fn is_erased(&self) -> bool {
-        self.erasure
-            .covers(self.newest_ticket_ms.load(Ordering::Relaxed))
+        self.loss
+            .has_erased(self.newest_ticket_ms.load(Ordering::Relaxed))
     }
 
     /// Returns whether the grace period is over. It runs from the newest ticket's timestamp or, if that is absent or in
@@ -182,7 +232,7 @@ impl ReadState {
             is_collected: Arc::clone(&self.is_collected),
             pins: Arc::downgrade(&self.pins),
             ticket_ms: ticket.at_ms.unwrap_or(0),
-            erasure: Arc::clone(&self.erasure),
+            loss: Arc::clone(&self.loss),
         }
     }
 }

@@ -291,7 +291,7 @@ impl Reader {
         failure: Failure,
     ) {
         self.lock().mark_lost(key, read, wanted.lost_for);
-        read.progress.send_replace(ReadProgress::Lost(failure));
+        read.give_up(failure);
     }
 
     /// Ends a read if all of its tickets are erased. Tickets join a read under the cache's lock, so a later one cannot
@@ -301,8 +301,7 @@ impl Reader {
         let is_erased = read.is_erased();
         if is_erased {
             cache.mark_lost(key, read, wanted.lost_for);
-            read.progress
-                .send_replace(ReadProgress::Lost(Failure::erased()));
+            read.give_up(Failure::erased());
         }
         is_erased
     }

@@ -10,6 +10,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use sizegate_policy::Library;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Encoding;
 use sizegate_protocol::error_code::UNKNOWN_TOPIC_ID;
@@ -220,6 +221,7 @@ pub(super) fn splice(
     layout: &FetchResponseLayout,
     chosen: &[ChosenPartition],
     may_skip: bool,
+    library: Option<Library>,
 ) -> Result<Vec<Bytes>, Malformed> {
     for partition in chosen {
         let cut = deliverable_cut(partition);
@@ -231,7 +233,7 @@ pub(super) fn splice(
     }
     let mut replaced: HashMap<usize, Replacement> = chosen
         .iter()
-        .map(|partition| (partition.opened.entry, replacement(job, partition)))
+        .map(|partition| (partition.opened.entry, replacement(job, partition, library)))
         .collect();
     // A value near the client's maximum response size must not be pushed over it by other partitions.
     let is_alone = replaced
@@ -253,7 +255,7 @@ pub(super) fn splice(
     })
 }
 
-fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
+fn replacement(job: &Job, partition: &ChosenPartition, library: Option<Library>) -> Replacement {
     let (Some(cut), Some(claims)) = (deliverable_cut(partition), &job.shared.claims) else {
         let is_unknown = partition.opened.topic.is_none();
         return Replacement {
@@ -302,7 +304,7 @@ fn replacement(job: &Job, partition: &ChosenPartition) -> Replacement {
         passed,
         &partition.opened.requested,
     ) {
-        records = Vec::from_iter(filler(*position, &last));
+        records = Vec::from_iter(filler(*position, &last, library));
     }
     Replacement {
         records,

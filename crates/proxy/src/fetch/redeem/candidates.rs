@@ -3,6 +3,8 @@
 //! The cheapest checks come first: the topic, the batch header, and then a search for the header's name in an
 //! uncompressed batch, or a lookup among the compressed batches that are known to have no tickets.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
@@ -34,7 +36,8 @@ pub(super) fn candidates(
         return (found, ordinary);
     };
     let is_in_doubt = shared.are_ticket_topics_in_doubt(ctx.now);
-    let queue = request.queue();
+    let mut queue = request.queue();
+    queue.findings.retain_requested(&request.partitions);
     for topic_entry in &layout.topics {
         let entries = topic_entry.partitions.clone().filter_map(|entry| {
             let partition = layout.partitions.get(entry)?;
@@ -75,6 +78,7 @@ pub(super) fn candidates(
                     topic.as_deref(),
                     claims.ticket_free(),
                 ),
+                findings: Arc::new(queue.findings.take(&key)),
                 key,
                 topic: topic.clone(),
                 requested: Requested::From(requested.map_or(i64::MIN, |state| state.offset)),

@@ -268,6 +268,7 @@ fn choose_record(
     };
     let id = |wanted| opened.id_of(batch, parts, wanted);
     let values = capacity.claims.handle().values();
+    let mut known_loss = None;
     let value_bytes = match status {
         Some(TicketStatus::Unverifiable(failure)) => {
             return Choice::Blocked(ticket(id(None), TicketState::Unverifiable(failure.clone())));
@@ -277,11 +278,15 @@ fn choose_record(
             if let Some(state) = capacity.fallback_state(&id) {
                 return Choice::Selected(Some(ticket(id, state)));
             }
-            if opened.requested.is_ordered()
-                && values.is_erased(wanted)
-                && let Some(erased) = values.begin(wanted, false)
+            known_loss = opened
+                .findings
+                .loss(&id)
+                .or_else(|| values.find_loss(wanted));
+            let claims = capacity.claims;
+            if let Some(lost) =
+                known_loss.take_if(|lost| is_skipped(claims, opened, &id, wanted, lost))
             {
-                return Choice::Selected(Some(ticket(id, TicketState::Reading(erased))));
+                return Choice::Selected(Some(ticket(id, TicketState::Reading(lost))));
             }
             wanted.value_bytes()
         }
@@ -295,7 +300,7 @@ fn choose_record(
     let selected = match status {
         Some(TicketStatus::Redeemable(wanted)) => {
             let may_queue = !capacity.has_records && !capacity.has_queued;
-            let Some(waiting) = values.begin(wanted, may_queue) else {
+            let Some(waiting) = known_loss.or_else(|| values.begin(wanted, may_queue)) else {
                 return Choice::NoRoom;
             };
             let is_blocked = may_block(opened, wanted, &waiting);
@@ -315,6 +320,25 @@ fn choose_record(
     capacity.spend(bytes);
     capacity.has_records = true;
     Choice::Selected(selected)
+}
+
+/// Returns whether a consumer that reads in order is expected to skip a record whose value is lost.
+fn is_skipped(
+    claims: &Claims,
+    opened: &OpenedPartition,
+    id: &RecordId,
+    wanted: &WantedValue,
+    lost: &PendingValue,
+) -> bool {
+    let (ReadProgress::Lost(failure), Some(topic)) = (lost.progress(), &opened.topic) else {
+        return false;
+    };
+    let falls_back = || {
+        wanted.unverified.is_none()
+            && topic.rules.on_loss(failure.class) == UnredeemedAction::Fallback
+            && claims.fallbacks().is_likely_to_accept(id, wanted.store)
+    };
+    opened.requested.is_ordered() && (failure.is_erased() || falls_back())
 }
 
 /// Returns whether a ticket may keep its partition waiting indefinitely.

@@ -60,7 +60,10 @@ pub(crate) fn redeem_fetched(
         max_delay: Duration::MAX,
         rules: ctx.topics.rules(),
     };
-    let may_skip = waiting::may_skip(&ctx.client, &layout);
+    let (may_skip, library) = (
+        waiting::may_skip(&ctx.client, &layout),
+        ctx.client.library(),
+    );
     Ok(Rewrite::Pending(Box::pin(async move {
         let shared = Arc::clone(&job.shared);
         let chosen = run::resolve_tickets(&mut job, |chosen| {
@@ -70,6 +73,7 @@ pub(crate) fn redeem_fetched(
         })
         .await;
         request.queue().ahead.record(&chosen);
+        request.queue().findings.record(&chosen);
         let with_tickets = chosen
             .iter()
             .map(|partition| (partition.opened.key.clone(), build::served(partition)));
@@ -79,7 +83,7 @@ pub(crate) fn redeem_fetched(
             run::trim_cache(&job);
         }
         build::run(job.cpu.clone(), chosen, move |chosen| {
-            build::splice(&job, &frame, &layout, chosen, may_skip)
+            build::splice(&job, &frame, &layout, chosen, may_skip, library)
         })
         .await
     })))

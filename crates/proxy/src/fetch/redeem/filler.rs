@@ -3,21 +3,31 @@
 //! A batch without records would do that for most clients, but kafka-go then rewinds and kafkajs stalls. The filler instead has
 //! one record just before the requested offset, which every client discards, and a last offset that covers the others.
 //!
+//! librdkafka doubles its fetch size after each response that gives it no record, and reports `MSG_SIZE_TOO_LARGE` from the
+//! tenth on. It does neither after a control batch (`rd_kafka_msgset_reader_run`), so its fillers are marked as such.
+//!
 //! A redeemed partition has no batch without records, because some clients rewind or stall on one. Skipped offsets are a gap
 //! before the next record, or are covered by a filler batch whose only record precedes the requested offset. A client that
 //! asks for them again is served from the offset after them, however long it has paused.
 
 use bytes::Bytes;
+use sizegate_policy::Library;
 use sizegate_protocol::batch::{BatchHeader, Checksum};
 use sizegate_protocol::wire::record_batch::{
     ATTRIBUTES_AT, BATCH_HEADER_BYTES, LOG_OVERHEAD_BYTES,
 };
 
+/// The attribute of a control batch.
+const CONTROL: i16 = 0x20;
 const RECORD_BYTES: usize = 7;
 const BATCH_LENGTH: usize = BATCH_HEADER_BYTES - LOG_OVERHEAD_BYTES + RECORD_BYTES;
 
 /// Returns a batch that covers the offsets from `requested` to the end of the batch `last`, or `None` if there are none.
-pub(super) fn filler(requested: i64, last: &BatchHeader) -> Option<Bytes> {
+pub(super) fn filler(
+    requested: i64,
+    last: &BatchHeader,
+    library: Option<Library>,
+) -> Option<Bytes> {
     if !(0..=last_offset(last)).contains(&requested) {
         return None;
     }
@@ -35,7 +45,11 @@ pub(super) fn filler(requested: i64, last: &BatchHeader) -> Option<Bytes> {
         partition_leader_epoch: last.partition_leader_epoch,
         magic: 2,
         crc: 0,
-        attributes: 0,
+        attributes: if library == Some(Library::Librdkafka) {
+            CONTROL
+        } else {
+            0
+        },
         last_offset_delta: i32::try_from(covered).unwrap_or(i32::MAX),
         base_timestamp_ms: last.max_timestamp_ms,
         max_timestamp_ms: last.max_timestamp_ms,
@@ -75,7 +89,7 @@ mod tests {
     #[test]
     fn the_only_record_precedes_the_requested_offset_and_the_batch_ends_with_the_skipped_one() {
         for (requested, base_offset) in [(0, 0), (3, 3), (4, 3), (3, 20_000)] {
-            let bytes = filler(requested, &skipped(base_offset)).unwrap();
+            let bytes = filler(requested, &skipped(base_offset), None).unwrap();
             let header = BatchHeader::read(&bytes).unwrap();
             assert_eq!(last_offset(&header), base_offset + 1);
             assert!(header.base_offset >= 0);
@@ -92,7 +106,7 @@ mod tests {
 
     #[test]
     fn there_is_no_filler_for_earlier_offsets_or_an_unknown_position() {
-        assert_eq!(filler(5, &skipped(3)), None);
-        assert_eq!(filler(i64::MIN, &skipped(3)), None);
+        assert_eq!(filler(5, &skipped(3), None), None);
+        assert_eq!(filler(i64::MIN, &skipped(3), None), None);
     }
 }

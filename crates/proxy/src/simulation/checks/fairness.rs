@@ -14,6 +14,11 @@ use crate::simulation::time::{NEVER, Time, overlap, seconds};
 
 /// The time within which a store must answer for this check to apply.
 const READ_MS: u64 = 1000;
+/// The time within which a read finds a value lost, after its grace period: the longest backoff, and two attempts of four
+/// requests.
+const LOSS_MS: u64 = 15_000 + 8 * READ_MS;
+/// The periods that a damaged value may take: one to find the loss, one to write the fallback record, and one to pass it.
+const TURNS_PER_DAMAGE: usize = 3;
 /// The time after a fault until the proxy's last timeout and backoff have ended.
 const AFTERMATH_MS: u64 = 30_000;
 /// The documented absence from which a response may wait, less the network's delay.
@@ -81,9 +86,15 @@ pub(super) fn offloaded_partitions_advance(run: &Run<'_>, findings: &mut Vec<Fin
         let plan = run.plan(first.client).consumer.as_ref().unwrap();
         for (from, end) in poll.wanted.iter().filter(|(from, end)| from.offset < *end) {
             let (turns, target) = direct_delivery(run, plan, from, *end);
-            if let Some(at) = missed_deadline(run, id, from, turns, target)
+            let (turns, turn_ms) = match damages_ahead(run, poll, from, turns > 1) {
+                0 => (turns, READ_MS),
+                damages => {
+                    let grace_ms = run.scenario.claims.as_ref().unwrap().grace_ms;
+                    (turns * (1 + damages * TURNS_PER_DAMAGE), grace_ms + LOSS_MS)
+                }
+            };
+            if let Some(at) = missed_deadline(run, id, from, (turns, turn_ms), target)
                 && is_undisturbed(run, first.started_at..=at)
-                && !is_behind_damage(run, poll, from, turns > 1, at)
             {
                 let waited = seconds(at - first.started_at);
                 let text = format!(
@@ -95,13 +106,13 @@ pub(super) fn offloaded_partitions_advance(run: &Run<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// Follows a connection's responses from the attempt `id` on. Returns the end of the last of `turns` periods, if the partition
-/// of `from` has not reached the offset `target` by then.
+/// Follows a connection's responses from the attempt `id` on. Returns the end of the last of `turns` periods of `turn_ms`, if the
+/// partition of `from` has not reached the offset `target` by then.
 fn missed_deadline(
     run: &Run<'_>,
     id: usize,
     from: &Position,
-    mut turns: usize,
+    (mut turns, turn_ms): (usize, u64),
     mut target: i64,
 ) -> Option<Time> {
     let attempts = &run.history.attempts;
@@ -128,7 +139,7 @@ fn missed_deadline(
         {
             return None;
         }
-        if attempt.started_at > turn_started_at + READ_MS {
+        if attempt.started_at > turn_started_at + turn_ms {
             (turns, turn_started_at) = (turns - 1, attempt.answered_at);
         }
         if turns == 0 {
@@ -171,27 +182,20 @@ fn direct_delivery(run: &Run<'_>, plan: &ConsumerPlan, from: &Position, end: i64
     }
 }
 
-/// Returns whether a partition waits for a damaged value: its own, or that of a partition with which it takes turns. The manual
-/// states that a slow consumer with a backlog may not get past such a value.
-fn is_behind_damage(
-    run: &Run<'_>,
-    poll: &Poll,
-    own: &Position,
-    takes_turns: bool,
-    at: Time,
-) -> bool {
-    let mut positions = poll.wanted.iter().map(|(position, _)| position);
-    positions.any(|from| {
-        let ahead = run
-            .history
-            .claims
-            .tickets
-            .range(from..)
-            .map(|(position, _)| position);
-        let mut ahead = ahead.take_while(|position| position.partition == from.partition);
-        (takes_turns || from == own)
-            && ahead.any(|position| run.damages(position, at).next().is_some())
-    })
+/// Counts the values that are ever damaged and that a partition may have to wait for: its own, and those of partitions with
+/// which it takes turns.
+fn damages_ahead(run: &Run<'_>, poll: &Poll, own: &Position, takes_turns: bool) -> usize {
+    let positions = poll.wanted.iter().map(|(position, _)| position);
+    let ahead = positions
+        .filter(|from| takes_turns || *from == own)
+        .flat_map(|from| {
+            let tickets = run.history.claims.tickets.range(from..);
+            let positions = tickets.map(|(position, _)| position);
+            positions.take_while(|position| position.partition == from.partition)
+        });
+    ahead
+        .filter(|position| run.damages(position, NEVER).next().is_some())
+        .count()
 }
 
 pub(super) fn prompt_consumers_do_not_wait_for_the_store(

@@ -95,6 +95,9 @@ pub(in crate::simulation) fn generate_claims(seed: u64) -> Scenario {
     if !generator.random.one_in(5) {
         generator.add_troubles();
     }
+    if generator.random.one_in(3) {
+        generator.add_object_fault();
+    }
     generator.scenario.operations.sort_by_key(|(at, _)| *at);
     Scenario {
         claims: Some(generator.claims),
@@ -231,6 +234,18 @@ impl Generator {
             .push(ClientPlan::consumer(connects_at, consumer));
     }
 
+    /// Makes the requests for one object fail, while the rest of the store works. Such a failure must not pass for a loss.
+    fn add_object_fault(&mut self) {
+        let fault = StoreFault {
+            kind: self
+                .random
+                .choose(&[StoreFaultKind::Hang, StoreFaultKind::Fail]),
+            period: self.moment()..=self.claims.calm_at,
+            ticket: Some(self.random.index(50)),
+        };
+        self.claims.store_faults.push(fault);
+    }
+
     /// Adds faults of the store and the brokers, damaged objects and operations.
     fn add_troubles(&mut self) {
         use {DamageKind as Harm, StoreFaultKind as Store};
@@ -247,7 +262,11 @@ impl Generator {
                 Store::Deny,
             ]);
             let period = self.period();
-            self.claims.store_faults.push(StoreFault { kind, period });
+            self.claims.store_faults.push(StoreFault {
+                kind,
+                period,
+                ticket: None,
+            });
         }
         for _ in 0..self.random.choose(&[0, 0, 1, 2, 4]) {
             let kind = self.random.choose(&[

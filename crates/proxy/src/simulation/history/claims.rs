@@ -45,6 +45,8 @@ pub(in crate::simulation) struct ClaimHistory {
     pub tickets: BTreeMap<Position, String>,
     /// The successful requests for each object's path.
     pub calls: BTreeMap<String, Vec<StoreCall>>,
+    /// The start of each GET and HEAD request, whatever its outcome.
+    pub reads: Vec<Time>,
     pub damages: Vec<DamagedObject>,
     /// The records that have a copy in their fallback topic, each with the time at which the proxy could first know that:
     /// a broker acknowledged the copy, or returned it to the proxy.

@@ -82,6 +82,8 @@ impl fmt::Display for ClaimPlan {
 pub(in crate::simulation) struct StoreFault {
     pub kind: StoreFaultKind,
     pub period: RangeInclusive<Time>,
+    /// Limits the fault to one object: the index of its ticket among those that are stored, modulo their number.
+    pub ticket: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 //! stalls a consumer.
 
 mod lifecycle;
+mod losses;
 mod ordering;
 mod progress;
 mod proof;

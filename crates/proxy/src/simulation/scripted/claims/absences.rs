@@ -21,6 +21,7 @@ fn faulty(kind: StoreFaultKind, calm_at: Time) -> ClaimPlan {
         store_faults: vec![StoreFault {
             kind,
             period: READ_AT - 100..=calm_at,
+            ticket: None,
         }],
         ..ClaimPlan::healthy(calm_at)
     }

@@ -1,8 +1,10 @@
 //! Tests what consumers receive after a value was lost or erased.
 
-use super::{FETCH, READ_AT, SHARE_FETCH, consumer, offloaded_receipts, with_backlog};
+use super::{FETCH, READ_AT, SHARE_FETCH, consumer, offloaded_receipts, producer, with_backlog};
 use crate::simulation::history::claims::Receipt;
-use crate::simulation::scenario::claims::{ClaimPlan, Damage, DamageKind};
+use crate::simulation::scenario::claims::{
+    ClaimPlan, ConsumerPlan, Damage, DamageKind, SCANS, StoreFault, StoreFaultKind,
+};
 use crate::simulation::scenario::{ClientPlan, Fault, FaultKind};
 use crate::simulation::scripted::passes;
 use crate::simulation::time::Time;
@@ -53,30 +55,97 @@ fn a_cached_value_is_not_served_forty_seconds_after_its_erasure() {
     assert_eq!(is_served, [true, true, false]);
 }
 
-/// The manual states this limit.
 #[test]
-fn a_slow_consumer_passes_an_erased_value_of_a_slow_store_only_after_its_backlog() {
-    // Finding the erasure takes three requests, and a response waits for 500 ms.
-    for (latency_ms, is_delayed) in [(100, false), (300, true)] {
+fn a_slow_consumer_passes_a_damaged_value_long_before_its_backlog_ends() {
+    // Finding an erasure takes three requests and a loss six, but a response waits for only a tenth of the absence.
+    for (kind, latency_ms, absence_ms) in [
+        (DamageKind::Erase, 100, 5000),
+        (DamageKind::Erase, 300, 5000),
+        (DamageKind::Lose, 50, 4000),
+        (DamageKind::Lose, 300, 4000),
+        (DamageKind::Lose, 700, 20_000),
+    ] {
         let claims = ClaimPlan {
             latency_ms: latency_ms..=latency_ms,
-            calm_at: 300_000,
-            ..damaged(DamageKind::Erase, 7000)
+            grace_ms: 0,
+            calm_at: 900_000,
+            ..damaged(kind, 7000)
         };
-        let receipts =
-            offloaded_receipts(&passes(&with_backlog(claims, 2, consumer(FETCH, 5000))), 2);
+        let scenario = with_backlog(claims, 2, consumer(FETCH, absence_ms));
+        let receipts = offloaded_receipts(&passes(&scenario), 2);
+        // The backlog lasts for 30 responses.
         assert!(
             matches!(
                 receipts[..],
-                [(_, Receipt::Nothing), (_, Receipt::Record(_))]
+                [(_, Receipt::Nothing), (at, Receipt::Record(_))] if at < READ_AT + 4 * absence_ms
             ),
-            "{receipts:?}"
+            "{kind:?}, {latency_ms} ms: {receipts:?}"
         );
-        // The backlog lasts for 30 responses.
-        assert_eq!(
-            receipts[0].0 > READ_AT + 29 * 5000,
-            is_delayed,
-            "{receipts:?}"
+    }
+}
+
+#[test]
+fn many_lost_values_take_at_most_nine_reads_each_and_four_times_the_fetches_of_intact_ones() {
+    const VALUES: usize = 120;
+    let read = |lost: usize| {
+        let damage = |ticket| Damage {
+            at: READ_AT - 1000,
+            ticket,
+            kind: DamageKind::Lose,
+        };
+        let claims = ClaimPlan {
+            latency_ms: 100..=100,
+            grace_ms: 0,
+            damages: (0..lost).map(damage).collect(),
+            ..ClaimPlan::healthy(600_000)
+        };
+        let reader = ConsumerPlan {
+            partitions: vec![(SCANS, 0)],
+            protocol: super::Protocol::Fetch {
+                version: 17,
+                has_session: true,
+                partition_max_bytes: 100_000,
+            },
+            ..consumer(FETCH, 0)
+        };
+        let mut scenario = with_backlog(claims, 0, reader);
+        scenario.clients[1] = producer((SCANS, 0), VALUES / 10, &[6000; 10]);
+        let history = passes(&scenario);
+        let receipts = offloaded_receipts(&history, 2);
+        let skipped = receipts.iter().filter(|(_, it)| *it == Receipt::Nothing);
+        assert_eq!((receipts.len(), skipped.count()), (VALUES, lost));
+        let polls = history.claims.polls.keys();
+        let fetches =
+            polls.filter(|id| history.attempts[**id].answered_at <= receipts[VALUES - 1].0);
+        let reads = history.claims.reads.iter().filter(|at| **at >= READ_AT);
+        (reads.count(), fetches.count())
+    };
+    let ((_, intact_fetches), (reads, fetches)) = (read(0), read(VALUES));
+    assert!(reads <= 9 * VALUES, "{reads} reads");
+    assert!(
+        fetches <= 4 * intact_fetches,
+        "{fetches} fetches, and {intact_fetches} for intact values"
+    );
+}
+
+#[test]
+fn a_value_whose_object_alone_hangs_or_fails_is_delivered_once_it_answers() {
+    for kind in [StoreFaultKind::Hang, StoreFaultKind::Fail] {
+        let claims = ClaimPlan {
+            store_faults: vec![StoreFault {
+                kind,
+                period: READ_AT - 100..=200_000,
+                ticket: Some(0),
+            }],
+            ..ClaimPlan::healthy(200_000)
+        };
+        let receipts = offloaded_receipts(&passes(&with_backlog(claims, 2, consumer(FETCH, 0))), 2);
+        assert!(
+            matches!(
+                receipts[..],
+                [(200_000.., Receipt::Record(_)), (_, Receipt::Record(_))]
+            ),
+            "{kind:?}: {receipts:?}"
         );
     }
 }

@@ -14,6 +14,7 @@ fn slow_store(latency_ms: u64) -> ClaimPlan {
         store_faults: vec![StoreFault {
             kind: StoreFaultKind::Slow { latency_ms },
             period: READ_AT - 2000..=300_000,
+            ticket: None,
         }],
         ..ClaimPlan::healthy(300_000)
     }

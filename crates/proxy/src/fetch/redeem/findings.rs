@@ -1,0 +1,59 @@
+//! Remembers the reads that a connection's response left unfinished, so that its next response can use what they found.
+//!
+//! The shared cache forgets a loss within seconds, because the object may be restored. A consumer that is away for longer would
+//! otherwise start the same lookup with every request, and never see it end.
+//!
+//! Invariant: a finding serves only the same record, and only the connection's next response that has its partition.
+
+use std::collections::HashMap;
+
+use sizegate_store::{LossWatch, PendingValue};
+
+use super::choose::{ChosenPartition, TicketState};
+use crate::claims::RecordId;
+use crate::fetch::session::PartitionTable;
+use crate::topics::OwnedKey;
+
+/// The unfinished reads of one partition.
+#[derive(Debug, Default)]
+pub(super) struct PartitionFindings(HashMap<RecordId, LossWatch>);
+
+impl PartitionFindings {
+    /// Returns the record's read, if it has found the value lost or erased.
+    pub(super) fn loss(&self, id: &RecordId) -> Option<PendingValue> {
+        self.0.get(id)?.found()
+    }
+}
+
+/// The unfinished reads of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Findings(HashMap<(OwnedKey, i32), PartitionFindings>);
+
+impl Findings {
+    /// Forgets the records that a request no longer asks for.
+    pub(super) fn retain_requested(&mut self, requested: &PartitionTable) {
+        self.0
+            .retain(|(topic, partition), PartitionFindings(reads)| {
+                let position = requested.partition(topic.borrowed(), *partition);
+                reads.retain(|id, _| position.is_some_and(|it| it.offset <= id.offset));
+                !reads.is_empty()
+            });
+    }
+
+    /// Removes and returns a partition's findings.
+    pub(super) fn take(&mut self, partition: &(OwnedKey, i32)) -> PartitionFindings {
+        self.0.remove(partition).unwrap_or_default()
+    }
+
+    /// Watches the reads that a response has stopped waiting for.
+    pub(super) fn record(&mut self, chosen: &[ChosenPartition]) {
+        for partition in chosen {
+            for ticket in &partition.tickets {
+                if let TicketState::Reading(read) = &ticket.state {
+                    let reads = &mut self.0.entry(partition.opened.key.clone()).or_default().0;
+                    reads.insert(ticket.id.clone(), read.watch_loss());
+                }
+            }
+        }
+    }
+}
