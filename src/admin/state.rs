@@ -25,8 +25,8 @@ pub trait ProxyView: Send + Sync {
     fn readiness(&self) -> Readiness;
     /// Answers `/api/v1/status`.
     fn status(&self) -> StatusView;
-    /// Answers `/api/v1/topics`.
-    fn topics(&self) -> Vec<TopicView>;
+    /// Answers `/api/v1/topics`, for one topic or for all.
+    fn topics(&self, only: Option<&str>) -> Vec<TopicView>;
     /// Returns whether a topic is a family member that only reports the size limits that it inherits.
     fn is_exempt(&self, topic: &str) -> bool;
     /// Answers `/api/v1/families`.

@@ -9,7 +9,7 @@ mod names;
 mod topic_index;
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 pub use names::{ImpliedFamily, infer_family};
@@ -149,6 +149,19 @@ impl Families {
     pub fn of_member(&self, topic: &str) -> impl Iterator<Item = &Family> {
         let at = self.by_member.get(topic).into_iter().flatten();
         at.filter_map(|at| self.families.get(*at))
+    }
+
+    /// Returns the topics of every family that is connected to `topic`, directly or through shared topics.
+    pub fn relatives(&self, topic: &str) -> Vec<Arc<str>> {
+        let (mut found, mut unvisited) = (BTreeSet::new(), vec![topic]);
+        while let Some(topic) = unvisited.pop() {
+            for family in self.of_main(topic).into_iter().chain(self.of_member(topic)) {
+                let members = family.members.iter().map(|member| &member.topic);
+                let topics = members.chain([&family.main]);
+                unvisited.extend(topics.filter(|it| found.insert(*it)).map(|it| &**it));
+            }
+        }
+        found.into_iter().cloned().collect()
     }
 
     /// Returns whether any member's limits apply to its main topic.

@@ -53,8 +53,10 @@ impl ProxyView for Fixed {
         self.status.clone()
     }
 
-    fn topics(&self) -> Vec<TopicView> {
-        (self.topics)()
+    fn topics(&self, only: Option<&str>) -> Vec<TopicView> {
+        let mut topics = (self.topics)();
+        topics.retain(|view| only.is_none_or(|name| name == view.topic));
+        topics
     }
 
     fn is_exempt(&self, _: &str) -> bool {

@@ -48,6 +48,7 @@ pub(in crate::explain) fn solve(case: &Case<'_>, first: &Prediction) -> Solution
             has_batch_limits: case.own.is_some(),
             ..Plan::new(needs, Some(false))
         },
+        relatives: case.facts.policy.families().relatives(&case.question.topic),
         full_batch_bytes: None,
     };
     let mut notes = Vec::new();
@@ -149,6 +150,8 @@ struct Draft<'a> {
     question: Question,
     config: Config,
     plan: Plan,
+    /// The topics that are grouped again for each prediction. No other family can affect it.
+    relatives: Vec<Arc<str>>,
     /// The producer's raised limit, which its batches of small records may reach too.
     full_batch_bytes: Option<u64>,
 }
@@ -157,19 +160,13 @@ impl Draft<'_> {
     /// Passes the case under the changed settings to `read`.
     fn inspect<T>(&self, read: impl FnOnce(&Case<'_>) -> T) -> T {
         let facts = self.original.facts;
-        let families = facts.policy.families().all().iter();
-        let topics = families.flat_map(|family| {
-            family
-                .members
-                .iter()
-                .map(|member| &member.topic)
-                .chain([&family.main])
-        });
         let is_changed = !self.plan.values.is_empty() || !self.plan.new_rules.is_empty();
         let compiled = is_changed.then(|| Policy::compile(&self.config).ok());
-        let compiled = compiled
-            .flatten()
-            .map(|policy| policy.with_families_among(topics).unwrap_or(policy));
+        let compiled = compiled.flatten().map(|policy| {
+            policy
+                .with_families_among(&self.relatives)
+                .unwrap_or(policy)
+        });
         let mut brokers = facts.brokers.to_vec();
         if let Some(bytes) = self.plan.values.get(&Target::SOCKET) {
             for broker in &mut brokers {
