@@ -43,6 +43,17 @@ fn limited(route: MethodRouter<AdminState>, max_body_bytes: usize) -> MethodRout
     ))
 }
 
+/// Describes a body that cannot be read.
+fn reject(rejection: &JsonRejection, max_body_bytes: usize) -> Response {
+    let text = match rejection.status() {
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            format!("the request's body exceeds the limit of {max_body_bytes} bytes")
+        }
+        _ => rejection.body_text(),
+    };
+    json_error(StatusCode::BAD_REQUEST, text)
+}
+
 /// Runs `work` on a blocking thread, which holds a permit even if the client disconnects.
 async fn run<T: Send + 'static>(
     permits: Permits,
@@ -80,7 +91,7 @@ async fn explain(
 ) -> Result<Response, RenderError> {
     let mut question = match question {
         Ok(Json(question)) => question,
-        Err(rejection) => return Ok(json_error(StatusCode::BAD_REQUEST, rejection.body_text())),
+        Err(rejection) => return Ok(reject(&rejection, MAX_QUESTION_BYTES)),
     };
     question.producer = match serde_json::from_str(query.producer.as_deref().unwrap_or("{}")) {
         Ok(producer) => producer,
@@ -125,7 +136,7 @@ async fn diagnose(
 ) -> Result<Response, RenderError> {
     let DiagnoseRequest { error, question } = match request {
         Ok(Json(request)) => request,
-        Err(rejection) => return Ok(json_error(StatusCode::BAD_REQUEST, rejection.body_text())),
+        Err(rejection) => return Ok(reject(&rejection, MAX_ERROR_BYTES)),
     };
     if let Err(error) = question.check_record() {
         return Ok(json_error(StatusCode::BAD_REQUEST, error.to_string()));

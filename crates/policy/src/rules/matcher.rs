@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 use regex::RegexSet;
 use sizegate_config::{Rule, TopicPattern};
+use sizegate_protocol::text::counted;
 
 use crate::rules::scratch::policy_name;
 
@@ -45,9 +46,12 @@ impl TopicMatcher {
         }
         Ok(Self {
             exact,
-            globs: globs.build().map_err(|e| e.to_string())?,
+            globs: globs
+                .build()
+                .map_err(|_| too_large(glob_rules.len(), "glob"))?,
             glob_rules,
-            regexes: RegexSet::new(regexes).map_err(|e| e.to_string())?,
+            regexes: RegexSet::new(regexes)
+                .map_err(|_| too_large(regex_rules.len(), "regular expression"))?,
             regex_rules,
         })
     }
@@ -65,5 +69,41 @@ impl TopicMatcher {
             .iter()
             .filter_map(|index| self.regex_rules.get(index).copied());
         exact.chain(glob).chain(regex).collect()
+    }
+}
+
+/// Describes patterns that are valid, but too large together. `globset` and `regex` have the same limit.
+fn too_large(count: usize, kind: &str) -> String {
+    format!(
+        "rules: the {} in `topics` exceed the limit of 10 MiB when compiled. Use fewer patterns, or exact names",
+        counted(count as u64, kind)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_patterns_are_refused_with_their_limit_and_exact_names_are_not() {
+        let mut rules =
+            crate::testing::config("rules: [{name: all, topics: [a], action: observe}]").rules;
+        let names = (0..50_000).map(|number| format!("team-{number}-orders"));
+        rules[0].topics = names
+            .clone()
+            .map(|name| TopicPattern::Glob(name + "-*-v?"))
+            .collect();
+        let error = TopicMatcher::compile(&rules).unwrap_err();
+        assert!(
+            error.contains("50,000 globs") && error.contains("limit of 10 MiB"),
+            "{error}"
+        );
+        rules[0].topics = names.map(TopicPattern::Exact).collect();
+        assert_eq!(
+            TopicMatcher::compile(&rules)
+                .unwrap()
+                .matching("team-7-orders"),
+            [0]
+        );
     }
 }

@@ -155,6 +155,7 @@ fn create_topics_is_parsed_and_spliced_in_every_version() {
             .with_validate_only(version % 2 == 0);
         let frame = frame(&request, version);
         let layout = ConfigRequestLayout::read(&frame, ConfigApi::Create, version).unwrap();
+        assert_eq!(layout.is_dry_run, request.validate_only);
         let all: Vec<_> = ["a", "bb", "ccc"]
             .map(|name| (2, name.to_owned(), expected()))
             .into();

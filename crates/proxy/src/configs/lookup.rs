@@ -47,7 +47,7 @@ impl LookupResult {
         kept: &[usize],
         frame: &[u8],
     ) -> Vec<Arc<str>> {
-        if layout.kind != ConfigApi::Create || !self.policy.names_families() {
+        if layout.kind != ConfigApi::Create || layout.is_dry_run || !self.policy.names_families() {
             return Vec::new();
         }
         let names = kept

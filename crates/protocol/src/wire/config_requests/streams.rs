@@ -26,6 +26,7 @@ impl ConfigRequestLayout {
         let mut layout = Self {
             kind: ConfigApi::Create,
             version,
+            is_dry_run: false,
             resources: Vec::new(),
             configs: Vec::new(),
             resources_at: 0,

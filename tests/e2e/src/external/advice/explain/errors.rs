@@ -103,6 +103,13 @@ fn explain_derives_every_required_change_from_a_refusal_that_names_every_limit()
         status == 200 && body.contains("\"value_bytes\":5000000"),
         "{body}"
     );
+    let long = serde_json::json!({"error": "x".repeat(128 * 1024)}).to_string();
+    let (status, body) =
+        http::request(sizegate.admin(), "POST", "/api/v1/diagnose", &long).unwrap();
+    assert!(
+        status == 400 && body.contains("exceeds the limit of 131072 bytes"),
+        "{body}"
+    );
 
     let sizes = [
         &*topic.name,
