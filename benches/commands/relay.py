@@ -28,6 +28,7 @@ class Traffic:
 class Exchange:
     """The latest request of a connection."""
 
+    traffic: Traffic  # that of the job during which it began
     depth: int = 0
     is_answered: bool = True
 
@@ -44,7 +45,7 @@ class Relay:
         asyncio.run_coroutine_threadsafe(server, self.loop).result()
 
     async def serve(self, peer: str, target: int, from_client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
-        traffic, exchange = self.traffic, Exchange()
+        traffic, exchange = self.traffic, Exchange(self.traffic)
         depth = traffic.trips + 1
         await asyncio.sleep(self.round_trip_seconds[peer])
         traffic.trips = max(traffic.trips, depth)
@@ -55,7 +56,7 @@ class Relay:
         def deliver(data: bytes) -> None:
             if not is_request:
                 exchange.is_answered = True
-                self.traffic.trips = max(self.traffic.trips, exchange.depth)
+                exchange.traffic.trips = max(exchange.traffic.trips, exchange.depth)
             if not sink.is_closing():
                 sink.write(data)
 
@@ -63,7 +64,7 @@ class Relay:
             while data := await source.read(CHUNK_BYTES):
                 self.traffic.bytes += len(data)
                 if is_request and exchange.is_answered:
-                    exchange.depth, exchange.is_answered = self.traffic.trips + 1, False
+                    exchange.traffic, exchange.depth, exchange.is_answered = self.traffic, self.traffic.trips + 1, False
                     self.traffic.broker_requests += peer == "broker"
                     self.traffic.fetches += peer == "broker" and data[4:6] == FETCH_API_KEY
                     self.traffic.store_requests += peer == "store"
