@@ -223,7 +223,10 @@ impl Policy {
     /// Resolves a topic's policy for a client, including the topic's families.
     pub fn for_client(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
         let (name, topic) = (topic, policy_name(topic));
-        let base = self.base_policy_for(topic, client);
+        let mut base = self.base_policy_for(topic, client);
+        // The main topic may hold larger values, and refusing their dead letters would block a consumer.
+        base.offload_maximum
+            .take_if(|_| self.enforcing_mains(topic).next().is_some());
         let has_inherited =
             base.is_exempt && base.configured().any(|limit| limit.gate != Gate::Ratio);
         let inherited = has_inherited.then(|| TopicPolicy {
@@ -302,6 +305,8 @@ impl Policy {
         };
         let totals = batch.iter().chain(&inside_limits);
         let totals = totals.filter(|limit| matches!(limit.gate, Gate::Batch | Gate::Uncompressed));
+        let offload = self.offloading(topic, rule);
+        let max_bytes = offload.as_ref().and_then(|_| rule?.offloading()?.max_bytes);
         TopicPolicy {
             action,
             totals: totals.cloned().collect(),
@@ -313,7 +318,8 @@ impl Policy {
             placeholder: rule
                 .and_then(|rule| rule.placeholder.as_deref())
                 .map(Arc::from),
-            offload: self.offloading(topic, rule),
+            offload,
+            offload_maximum: max_bytes.map(|bytes| limit(Gate::Value, bytes, true)),
             redeem: self.redeem_rules(topic, client),
             tickets: self.ticket_policy(topic),
             error_code: rule.map_or(ErrorCode::Auto, |rule| rule.error_code),

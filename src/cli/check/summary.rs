@@ -236,6 +236,10 @@ fn rule_rows(rule: &Rule, config: &Config) -> Vec<Vec<String>> {
             (rule.error_code != ErrorCode::Auto).then(|| rule.error_code.to_string()),
         ),
         ("limits", Some(rule.limits.with_base(&config.limits).text())),
+        (
+            "offload.max_bytes",
+            rule.offloading().and_then(|it| it.max_bytes).map(size_text),
+        ),
         ("codecs", rule.codecs.as_ref().map(codecs)),
         ("topic_config", rule.topic_config.as_ref().map(topic_config)),
     ];

@@ -19,6 +19,7 @@ use crate::types::claim::{
     ClaimCheck, ClaimKey, Fallback, Offload, Redeem, ReferenceStore, StoreOption, StoreOptionName,
 };
 use crate::types::defaults;
+use crate::types::sizes::size_text;
 
 const SECTION: &str = "claim_check";
 const KEYS: &str = "claim_check.keys";
@@ -297,8 +298,22 @@ pub(super) fn offload(
         }
         _ => Redeem::All,
     };
+    let above_bytes = raw.above.or(Size(defaults::OFFLOAD_ABOVE_BYTES)).0;
+    let max_bytes = raw.max_bytes.value();
+    let max_bytes = max_bytes.and_then(|limit| limit.limit(|size| size.0).number());
+    if let Some(max_bytes) = max_bytes.filter(|bytes| *bytes < above_bytes) {
+        report.add(
+            &child_path(path, "max_bytes"),
+            format!(
+                "{} is below `above` ({}): raise it, or lower `above`",
+                size_text(max_bytes),
+                size_text(above_bytes)
+            ),
+        );
+    }
     Some(Offload {
-        above_bytes: raw.above.or(Size(defaults::OFFLOAD_ABOVE_BYTES)).0,
+        above_bytes,
+        max_bytes,
         lifetime: raw.lifetime.or(defaults::LIFETIME),
         on_store_failure: raw.on_store_failure.or(defaults::ON_STORE_FAILURE),
         redeem,

@@ -103,6 +103,8 @@ pub(super) enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RuleKey {
     Limit(Gate),
+    /// `offload.max_bytes`
+    OffloadMaximum,
     /// A maximum in `topic_config`.
     Bound(TopicKey),
 }
@@ -150,6 +152,15 @@ impl Cure {
             _ => size_bytes,
         };
         Self::Raise(target, needed)
+    }
+
+    /// Returns the cure for a value above a rule's `offload.max_bytes`.
+    pub(super) fn of_offload_maximum(limit: &Limit, size_bytes: u64) -> Self {
+        let rule = limit.name.as_deref().unwrap_or_default().to_owned();
+        Self::Raise(
+            Target::Rule(rule, RuleKey::OffloadMaximum),
+            size_bytes.max(limit.value),
+        )
     }
 
     /// Returns the cure for a batch whose records, of `record_bytes` each, exceed a limit only together.

@@ -5,7 +5,9 @@
 use sizegate_protocol::inspect::{SizeViolation, ratio_bytes, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
-use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, Limit, LimitSource, Size};
+use sizegate_protocol::vocabulary::{
+    Action, Codec, ErrorCode, Gate, Limit, LimitSource, OFFLOAD_MAX_BYTES, Size,
+};
 
 use super::case::Case;
 use super::changes::{Cure, Target, TopicKey};
@@ -110,6 +112,7 @@ fn predict_under(case: &Case<'_>, prediction: &mut Prediction) {
         Some(_) => rows = limit_rows(case, &record),
         None => {}
     }
+    rows.splice(0..0, offload_maximum_row(case, &record));
     let socket = case.socket().map(|socket| socket.value());
     let socket = socket.filter(|bytes| *bytes < case.facts.policy.frame_bytes);
     if let Some((bytes, forwarded)) = socket.zip(prediction.forwarded) {
@@ -285,6 +288,15 @@ fn gate_row(case: &Case<'_>, record: &EstimatedRecord, limit: &Limit, size_bytes
         record.batch_bytes,
     ))
     .noting(gate.measures())
+}
+
+/// Compares a value with the rule's `offload.max_bytes`.
+fn offload_maximum_row(case: &Case<'_>, record: &EstimatedRecord) -> Option<Row> {
+    let (limit, size_bytes) = (case.policy.offload_maximum.as_ref()?, record.value_bytes?);
+    let mut row = gate_row(case, record, limit, size_bytes);
+    row.check.outcome = compare(size_bytes, limit.value, record.spread_at(limit.gate));
+    row.check.source = format!("{OFFLOAD_MAX_BYTES} of {}", row.check.source);
+    Some(row.cured_by(Cure::of_offload_maximum(limit, size_bytes)))
 }
 
 fn frame_row(case: &Case<'_>, record: &EstimatedRecord, value: u64, source: LimitSource) -> Row {

@@ -92,16 +92,21 @@ impl Policy {
     /// A member's first matching rule is its own unless that rule also matches one of its main topics. The limits of such a
     /// rule are meant for records that have not gained headers yet.
     fn inherited_from(&self, topic: &str, client: &ClientRules) -> Vec<&str> {
-        let families = self.families().of_member(topic);
-        let enforced =
-            families.filter(|family| family.enforced().any(|member| &*member.topic == topic));
-        let mains: Vec<&str> = enforced.map(|family| &*family.main).collect();
+        let mains: Vec<&str> = self.enforcing_mains(topic).collect();
         let is_own = |rule: usize| !mains.iter().any(|main| self.rule_matches(rule, main));
         if self.first_rule(topic, client).is_some_and(is_own) {
             Vec::new()
         } else {
             mains
         }
+    }
+
+    /// Returns the main topics of the families that enforce their alignment with this member.
+    pub(crate) fn enforcing_mains<'a>(&'a self, topic: &str) -> impl Iterator<Item = &'a str> {
+        let families = self.families().of_member(topic);
+        let enforcing =
+            families.filter(move |family| family.enforced().any(|member| &*member.topic == topic));
+        enforcing.map(|family| &*family.main)
     }
 
     /// Returns the topic whose rule gives `topic` its action and limits: the topic itself, or a main topic of its family.

@@ -3,7 +3,8 @@
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    BATCHING_BYTES, Field, Gate, LIMITS, Limit, LimitSource, MemberLimit, Note, Size,
+    BATCHING_BYTES, Field, Gate, LIMITS, Limit, LimitSource, MemberLimit, Note, OFFLOAD_MAX_BYTES,
+    Size,
 };
 
 use super::builder::RefusalBuilder;
@@ -329,6 +330,15 @@ fn codec_remedy(refusal: &RefusalBuilder<'_>, rule: &CodecRule) -> String {
 /// Says why offloading did not help a refused batch, and what would. Returns `false` if the reason is not known.
 fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool {
     let (violation, notes) = (&refusal.violation, &refusal.notes);
+    if (refusal.policy).is_some_and(|it| it.exceeds_offload_maximum(violation)) {
+        message.notes.insert(Note::OffloadMax);
+        let text = format!("Values above the rule's {OFFLOAD_MAX_BYTES} are not offloaded.");
+        message.push(Role::Rewriting, text);
+        let text =
+            format!("Send smaller values, or ask an administrator to raise {OFFLOAD_MAX_BYTES}.");
+        message.push(Role::Remedy, text);
+        return true;
+    }
     let offloads = refusal.policy.is_some_and(|it| it.offload.is_some())
         && refusal.enforcement == Enforcement::Refused
         && refusal.codecs.is_none()

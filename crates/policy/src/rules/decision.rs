@@ -90,8 +90,15 @@ impl TopicPolicy {
         self.may_offload(violation) && !is_too_large_without_value
     }
 
-    fn may_offload(&self, violation: &Violation) -> bool {
+    /// Returns whether a violation is that of the rule's `offload.max_bytes`.
+    pub(crate) fn exceeds_offload_maximum(&self, violation: &Violation) -> bool {
+        violation.unreadable.is_none() && self.offload_maximum.as_ref() == Some(&violation.limit)
+    }
+
+    /// Returns whether offloading may fix a violation.
+    pub fn may_offload(&self, violation: &Violation) -> bool {
         self.offload.is_some()
+            && !self.exceeds_offload_maximum(violation)
             && violation.unreadable.is_none()
             && violation.limit.gate.is_reduced_by_offloading()
     }

@@ -51,5 +51,8 @@ pub enum MemberLimit {
     Writer,
 }
 
+/// The key of a rule's limit on the values that it offloads.
+pub const OFFLOAD_MAX_BYTES: &str = "offload.max_bytes";
+
 /// The name that takes the place of a rule name for limits from the `limits` section.
 pub const LIMITS: &str = "limits";

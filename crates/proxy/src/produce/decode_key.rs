@@ -6,6 +6,7 @@ pub(super) enum Pass {
     Contents,
     Codec,
     EachRecord,
+    OffloadMaximum,
     Sample,
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod fetch_cost;
 pub(crate) mod forged_tickets;
 pub(crate) mod gc;
 pub(crate) mod maintenance;
+mod maximum;
 pub(crate) mod mirror_maker;
 pub(crate) mod moves;
 pub(crate) mod offload;

@@ -243,8 +243,9 @@ impl Draft<'_> {
         };
         if self
             .inspect(|case| FullBatch::of(case, bytes).is_some_and(|batch| batch.needs_rule(case)))
+            && let (_, Some(position)) = self.rule_owner(&self.question.topic)
         {
-            self.separate_rule();
+            self.separate_rule(position);
         }
         let batch = self.inspect(|case| FullBatch::of(case, bytes));
         batch.iter().flat_map(FullBatch::cures).collect()
@@ -300,27 +301,7 @@ impl Draft<'_> {
                 let name = self.rule_for(topic);
                 return self.set(Target::Rule(name, RuleKey::Limit(*gate)), value);
             }
-            Target::Rule(name, key) => {
-                let rule = self.config.rules.iter_mut().find(|rule| rule.name == *name);
-                if rule
-                    .and_then(|rule| raise_in_rule(rule, *key, value))
-                    .is_none()
-                {
-                    return;
-                }
-                if *key == RuleKey::Limit(Gate::Batch) {
-                    self.set(
-                        Target::Rule(name.clone(), RuleKey::Bound(TopicKey::Message)),
-                        value,
-                    );
-                    if value > self.config.listener.frame_bytes.into() {
-                        self.set(
-                            Target::Frame,
-                            with_margin(value.saturating_add(REQUEST_MARGIN_BYTES)),
-                        );
-                    }
-                }
-            }
+            Target::Rule(name, key) => return self.raise_rule(name, *key, value),
             Target::Topic(name, key @ (TopicKey::Message | TopicKey::Segment)) => {
                 self.allow_for_topic(name, *key, value)
             }
@@ -328,6 +309,33 @@ impl Draft<'_> {
             _ => {}
         }
         self.plan.set(target, value);
+    }
+
+    /// Raises a setting of a rule, or of its copy if other topics share it, and the settings that bound it.
+    fn raise_rule(&mut self, name: &str, key: RuleKey, value: u64) {
+        let mut rules = self.config.rules.iter().enumerate();
+        let Some((position, rule)) = rules.find(|(_, rule)| rule.name == name) else {
+            return;
+        };
+        if raise_in_rule(&mut rule.clone(), key, value).is_none() {
+            return;
+        }
+        self.separate_rule(position);
+        let Some(rule) = self.config.rules.get_mut(position) else {
+            return;
+        };
+        raise_in_rule(rule, key, value);
+        let name = rule.name.clone();
+        if key == RuleKey::Limit(Gate::Batch) {
+            self.raise_rule(&name, RuleKey::Bound(TopicKey::Message), value);
+            if value > self.config.listener.frame_bytes.into() {
+                self.set(
+                    Target::Frame,
+                    with_margin(value.saturating_add(REQUEST_MARGIN_BYTES)),
+                );
+            }
+        }
+        self.plan.set(Target::Rule(name, key), value);
     }
 
     /// Raises the maximum in the `topic_config` that governs a topic.
@@ -397,36 +405,65 @@ impl Draft<'_> {
         })
     }
 
-    /// Plans a rule for one topic, and returns its name.
-    fn plan_rule(&mut self, topic: &str, copy_of: Option<String>) -> String {
+    /// Plans a rule for these topics, and returns its name, which is that of the first.
+    fn plan_rule(&mut self, topics: Vec<String>, copy_of: Option<String>) -> String {
         // A rule's name has at most 100 characters.
-        let mut name: String = topic.chars().take(80).collect();
+        let mut name: String = topics
+            .iter()
+            .take(1)
+            .flat_map(|topic| topic.chars().take(80))
+            .collect();
         while name == LIMITS || self.config.rules.iter().any(|rule| rule.name == name) {
             name.push_str("-large");
         }
-        let topic = topic.to_owned();
         self.plan
             .new_rules
-            .insert(name.clone(), NewRule { topic, copy_of });
+            .insert(name.clone(), NewRule { topics, copy_of });
         name
     }
 
-    /// Gives the question's topic a copy of its rule, if that rule can match other topics too.
-    fn separate_rule(&mut self) {
-        let (topic, Some(position)) = self.rule_owner(&self.question.topic) else {
+    /// Inserts a copy before a rule that can match topics outside the question's family. The copy lists all of the family's
+    /// topics that have this rule, because a rule for a member alone would end its inheritance from the main topic.
+    fn separate_rule(&mut self, position: usize) {
+        let Some(shared) = self.config.rules.get(position).cloned() else {
             return;
         };
-        let topics = vec![TopicPattern::Exact(topic.clone())];
-        let shared = self.config.rules.get(position).cloned();
-        if let Some(shared) = shared.filter(|rule| rule.topics != topics) {
-            let name = self.plan_rule(&topic, Some(shared.name.clone()));
-            let copy = Rule {
+        let (owner, _) = self.rule_owner(&self.question.topic);
+        let (family, ruled) = self.inspect(|case| {
+            let (policy, asked) = (case.facts.policy, case.question.topic.as_str());
+            let mains = [owner.as_str(), asked];
+            let members = mains
+                .iter()
+                .flat_map(|main| policy.reachable_members(main, |_, _| true));
+            let mut family = vec![owner.clone()];
+            for topic in members.map(|reached| &*reached.member.topic).chain([asked]) {
+                if !family.iter().any(|known| known == topic) {
+                    family.push(topic.to_owned());
+                }
+            }
+            let clients = [&case.client, &ClientRules::default()];
+            let has_rule = |topic: &&String| {
+                clients
+                    .iter()
+                    .any(|client| policy.first_rule(topic, client) == Some(position))
+            };
+            let ruled = Vec::from_iter(family.iter().filter(has_rule).cloned());
+            (family, ruled)
+        });
+        let is_in_family = |pattern: &TopicPattern| matches!(pattern, TopicPattern::Exact(name) if family.contains(name));
+        if ruled.is_empty() || shared.topics.iter().all(is_in_family) {
+            return;
+        }
+        let topics = ruled.iter().cloned().map(TopicPattern::Exact).collect();
+        let name = self.plan_rule(ruled, Some(shared.name.clone()));
+        self.config.rules.insert(
+            position,
+            Rule {
                 name,
                 topics,
                 ..shared
-            };
-            self.config.rules.insert(position, copy);
-        }
+            },
+        );
     }
 
     /// Returns the name of the rule that a topic's limits come from, after adding one if there is none.
@@ -435,7 +472,7 @@ impl Draft<'_> {
         if let Some(rule) = position.and_then(|position| self.config.rules.get(position)) {
             return rule.name.clone();
         }
-        let name = self.plan_rule(&topic, None);
+        let name = self.plan_rule(vec![topic.clone()], None);
         self.config.rules.push(Rule {
             name: name.clone(),
             topics: vec![TopicPattern::Exact(topic)],
@@ -483,6 +520,7 @@ fn raise_in_rule(rule: &mut Rule, key: RuleKey, value: u64) -> Option<()> {
         RuleKey::Limit(Gate::Batch) => rule.limits.batch_bytes = Some(BatchLimit::Bytes(value)),
         RuleKey::Limit(Gate::Ratio) => rule.limits.ratio = Some(ConfiguredLimit::At(value as f64)),
         RuleKey::Limit(gate) => *rule.limits.size_mut(gate)? = Some(ConfiguredLimit::At(value)),
+        RuleKey::OffloadMaximum => rule.offload.as_mut()?.max_bytes = Some(value),
         RuleKey::Bound(key) => {
             let governed = rule.topic_config.as_mut()?;
             let bounds = match key {

@@ -30,11 +30,11 @@ pub(in crate::explain) struct Plan {
     pub(super) codec: Option<Codec>,
 }
 
-/// A rule for one topic.
+/// A rule for one topic, or for several of its family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NewRule {
-    pub topic: String,
-    /// The topic's current rule, if it has one.
+    pub topics: Vec<String>,
+    /// Their current rule, if they have one.
     pub copy_of: Option<String>,
 }
 
@@ -148,12 +148,13 @@ impl Plan {
     /// Returns the change that edits or adds a rule.
     fn rule_change(&self, name: &str, values: &[(&Target, u64)]) -> Change {
         let paste = yaml(values);
-        let Some(NewRule { topic, copy_of }) = self.new_rules.get(name) else {
+        let Some(NewRule { topics, copy_of }) = self.new_rules.get(name) else {
             let text = format!("Set this in sizegate's rule \"{name}\":");
             return Change::new(Step::Topic, "rule", Some(name), &text, paste);
         };
-        let paste = format!("name: {name:?}\ntopics: [{topic:?}]\n{paste}");
+        let paste = format!("name: {name:?}\ntopics: {topics:?}\n{paste}");
         if let Some(shared) = copy_of {
+            let topic = topics.join(", ");
             let text = format!(
                 "sizegate's rule \"{shared}\" is not for {topic} alone. Insert a copy of that rule before it, \
                  and set this in the copy:"
@@ -271,6 +272,7 @@ fn path(target: &Target) -> Vec<&'static str> {
         Target::Rule(_, RuleKey::Limit(gate)) | Target::RuleFor(_, gate) => {
             vec!["limits", gate.limit_key()]
         }
+        Target::Rule(_, RuleKey::OffloadMaximum) => vec!["offload", "max_bytes"],
         Target::Rule(_, RuleKey::Bound(TopicKey::Segment)) => {
             vec!["topic_config", "segment_bytes", "max"]
         }

@@ -5,7 +5,7 @@
 use sizegate_protocol::error_code::{INVALID_RECORD, RECORD_LIST_TOO_LARGE};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Codec, Gate, Limit, LimitSource, MemberLimit, Note, SOCKET_REQUEST_MAX_BYTES,
+    Codec, Gate, Limit, LimitSource, MemberLimit, Note, OFFLOAD_MAX_BYTES, SOCKET_REQUEST_MAX_BYTES,
 };
 use sizegate_protocol::wire::api::foreign_protocol;
 
@@ -409,6 +409,15 @@ impl Error<'_> {
             );
         } else if found.notes(Note::NotShrinkable) {
             return self.not_shrinkable(&limit);
+        } else if found.notes(Note::OffloadMax) {
+            let size_bytes = found
+                .number(Fact::Size)
+                .max(self.record.and_then(|record| record.value_bytes));
+            return ours(
+                OFFLOAD_MAX_BYTES,
+                "The value is larger than the topic's rule allows for offloading.",
+                size_bytes.map(|bytes| Cure::of_offload_maximum(&limit, bytes)),
+            );
         }
         let lowest_bytes = limit
             .value

@@ -3,6 +3,7 @@
 mod contents;
 mod member;
 mod message_set;
+mod offload_maximum;
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -136,7 +137,12 @@ impl<'a> BatchEvaluator<'a> {
             check_codec(&mut self.inspector, batch, &mut measured)?;
             check_family_limit(&mut self.inspector, batch, &measured, learned)
         };
-        let flow = check();
+        let flow = match check() {
+            Break(Stop::Over(first)) => {
+                Break(self.check_offload_maximum(batch, &mut measured, first))
+            }
+            flow => flow,
+        };
         outcome(measured, flow)
     }
 

@@ -17,8 +17,9 @@ use crate::produce::inspect::{
 use crate::produce::state::{Phase, Progress};
 
 /// The maximum number of background decodes for one request. It takes one for the first evaluation, one for the batches
-/// whose learned limit turns out not to apply, and two more after each of these for the `codec` gate and the family.
-const MAX_DEFERRED_DECODES: u8 = 7;
+/// whose learned limit turns out not to apply, and three more after each of these for the `codec` gate, the family and
+/// `offload.max_bytes`.
+const MAX_DEFERRED_DECODES: u8 = 9;
 
 /// The factor by which a byte of gzip or zstd output counts against [`MAX_INLINE_BYTES`]. These codecs take three to four
 /// times as long as lz4 and snappy, and the worker's other connections wait meanwhile.

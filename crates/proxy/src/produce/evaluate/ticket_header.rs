@@ -98,7 +98,6 @@ fn is_final_refusal(outcome: &Outcome) -> bool {
     outcome.is_refused()
         && outcome.violation().is_some_and(|(measured, violation)| {
             let policy = &measured.topic.policy;
-            policy.is_configured(&violation.limit)
-                && (policy.offload.is_none() || !violation.limit.gate.is_reduced_by_offloading())
+            policy.is_configured(&violation.limit) && !policy.may_offload(violation)
         })
 }

@@ -4,6 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use sizegate_config::Decode;
 use sizegate_policy::Violation;
+use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{BatchMaxima, ContentLimits, InspectVerdict};
 use sizegate_protocol::vocabulary::{Action, Codec};
 
@@ -27,32 +28,24 @@ impl BatchEvaluator<'_> {
         if self.limits_inside(topic).is_none() {
             return Continue(());
         }
-        let (contents, was_decoded) = self.inspect_contents(batch, measured, false);
-        // A producer with `acks=0` cannot retry, so its batch is reported as one that could not be measured.
-        if contents.error == Some(NoMemory::Unavailable)
-            && topic.policy.action != Action::Observe
-            && self.acks.client_waits()
-        {
+        let (contents, is_final) = self.inspect_contents(batch, measured, false);
+        if self.must_retry(topic, &contents) {
             return Break(Stop::NoMemory);
         }
-        let (inspection, unfinished_reason) = (contents.inspection, contents.unfinished_reason());
+        let (inspection, unreadable) = (
+            contents.inspection,
+            self.unreadable(topic, &contents, is_final),
+        );
         measured.inspected(&inspection);
         measured.sample = contents.sample;
         (measured.key, measured.is_unmeasured) = (contents.key, contents.error.is_some());
         let violation = match inspection.finding {
             InspectVerdict::Within => return Continue(()),
-            // The broker will refuse the batch for its checksum.
-            InspectVerdict::BadCrc => None,
             InspectVerdict::Over(over) => topic
                 .policy
                 .violation(&over)
                 .or_else(|| topic.policy.above_threshold(&over)),
-            InspectVerdict::Undecodable(reason) => topic.policy.unreadable(reason.label()),
-            // A background decode has failed or has not reached the end either.
-            InspectVerdict::Unfinished if was_decoded || self.inspector.is_decode_exhausted() => {
-                topic.policy.unreadable(unfinished_reason)
-            }
-            InspectVerdict::Unfinished => None,
+            _ => unreadable,
         };
         let Some(violation) = violation else {
             return Break(Stop::Undecided);
@@ -60,6 +53,37 @@ impl BatchEvaluator<'_> {
         measured.record_other_violations(&contents.overs, &violation);
         observe_codec(&mut self.inspector, batch, measured);
         Break(Stop::Over(violation))
+    }
+
+    /// Returns whether the client should send a batch again, because there was no memory to decode it. A producer with `acks=0`
+    /// cannot retry, so its batch is reported as one that could not be measured.
+    #[inline]
+    pub(super) fn must_retry(&self, topic: &TopicHandle, contents: &Contents) -> bool {
+        contents.error == Some(NoMemory::Unavailable)
+            && topic.policy.action != Action::Observe
+            && self.acks.client_waits()
+    }
+
+    /// Returns the violation of a batch that no decode can compare with its limits.
+    #[inline]
+    pub(super) fn unreadable(
+        &self,
+        topic: &TopicHandle,
+        contents: &Contents,
+        is_final: bool,
+    ) -> Option<Violation> {
+        match contents.inspection.finding {
+            InspectVerdict::Undecodable(reason) => topic.policy.unreadable(reason.label()),
+            // A background decode has failed or has not reached the end either.
+            InspectVerdict::Unfinished if is_final || self.inspector.is_decode_exhausted() => {
+                topic.policy.unreadable(contents.unfinished_reason())
+            }
+            // The broker will refuse a batch with a wrong checksum.
+            InspectVerdict::BadCrc
+            | InspectVerdict::Unfinished
+            | InspectVerdict::Within
+            | InspectVerdict::Over(_) => None,
+        }
     }
 
     /// Records the further violations inside an observed batch that exceeds the `batch` gate.
@@ -94,22 +118,18 @@ impl BatchEvaluator<'_> {
         }
     }
 
-    /// Inspects a batch if the decode budget allows, and schedules a background decode otherwise. Also returns
-    /// whether the result is final.
+    /// Inspects a batch for the limits inside it.
     fn inspect_contents(
         &mut self,
         batch: &Batch<'_>,
         measured: &Measured,
         is_over: bool,
     ) -> (Contents, bool) {
-        let (header, key) = (measured.header, batch.key(Pass::Contents));
+        let header = measured.header;
         let limits = ContentLimits {
             is_rewritten: header.magic == 2 && measured.topic.is_rewritten(header.codec()),
             ..self.limits_inside(&measured.topic)
         };
-        if let Some(contents) = self.inspector.earlier_result(key, &limits) {
-            return (contents.clone(), true);
-        }
         let policy = &measured.topic.policy;
         let scope = InspectScope {
             near_share: Some(policy.near_limit),
@@ -121,6 +141,23 @@ impl BatchEvaluator<'_> {
             can_defer: false,
             alone_bytes: None,
         };
+        self.inspect(batch, Pass::Contents, header, limits, scope)
+    }
+
+    /// Inspects a batch if the decode budget allows, and schedules a background decode otherwise. Also returns
+    /// whether the result is final.
+    pub(super) fn inspect(
+        &mut self,
+        batch: &Batch<'_>,
+        pass: Pass,
+        header: BatchHeader,
+        limits: ContentLimits,
+        scope: InspectScope,
+    ) -> (Contents, bool) {
+        let key = batch.key(pass);
+        if let Some(contents) = self.inspector.earlier_result(key, &limits) {
+            return (contents.clone(), true);
+        }
         let by_measures =
             |measures: &BatchMaxima| measures.within(&header, &limits, scope.effort());
         if let Some(inspection) = self.measures.and_then(by_measures) {
