@@ -22,7 +22,7 @@ const TEMPLATE: &str = include_str!("page/page.html");
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The static files: name, media type and content.
-const FILES: [(&str, &str, &str); 24] = [
+const FILES: [(&str, &str, &str); 25] = [
     ("ask.js", SCRIPT, include_str!("page/ask.js")),
     ("bars.js", SCRIPT, include_str!("page/bars.js")),
     ("chart.js", SCRIPT, include_str!("page/chart.js")),
@@ -47,6 +47,7 @@ const FILES: [(&str, &str, &str); 24] = [
     ("refusals.js", SCRIPT, include_str!("page/refusals.js")),
     ("replicas.js", SCRIPT, include_str!("page/replicas.js")),
     ("sampling.js", SCRIPT, include_str!("page/sampling.js")),
+    ("senders.js", SCRIPT, include_str!("page/senders.js")),
     ("state.js", SCRIPT, include_str!("page/state.js")),
     ("topic.js", SCRIPT, include_str!("page/topic.js")),
     ("topics.js", SCRIPT, include_str!("page/topics.js")),

@@ -39,6 +39,12 @@ await run({
     assert.match(await view(page, `#/topics/${exact}`), /Largest record forwarded since startup: 510 bytes\./);
   },
 
+  "a topic lists the senders of its large records, and says that sampling misses some": async (open) => {
+    const page = await open();
+    assert.match(await view(page, `#/topics/${unruled}`), /shop none librdkafka\/2\.16\.1 at least 2,400,012 .*Sampling misses some senders/);
+    assert.match(await view(page, `#/topics/${exact}`), /No record of 16 KiB or more was seen/);
+  },
+
   "these views fit phones and laptops": async (open) => {
     for (const width of [375, 768, 1366]) {
       const page = await open({ width });

@@ -4,6 +4,7 @@
 //! Invariant: there are at most [`MAX_GROUPS`] groups, with names of bounded length; the least recently active group is
 //! evicted first. Counting a refusal costs one short lock and one lookup, like storing it.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -37,7 +38,8 @@ struct Key {
 struct Group {
     first_at: SystemTime,
     last_at: SystemTime,
-    last_id: String,
+    /// The latest refusal. It stays here when the refusals of other groups evict it from the history.
+    last: RefusalEntry,
     software: String,
     collateral_records: u64,
     diverted_records: u64,
@@ -103,11 +105,11 @@ fn slot_of(minute: u64) -> usize {
 }
 
 impl Group {
-    fn new(at: SystemTime) -> Self {
+    fn new(first: &RefusalEntry, at: SystemTime) -> Self {
         Self {
             first_at: at,
             last_at: at,
-            last_id: String::new(),
+            last: first.clone(),
             software: String::new(),
             collateral_records: 0,
             diverted_records: 0,
@@ -115,6 +117,11 @@ impl Group {
             minutes: [0; HISTORY_MINUTES],
             minute: minute_of(at),
         }
+    }
+
+    /// Returns whether the group has had a refusal in the hour before `minute`.
+    fn is_active(&self, minute: u64) -> bool {
+        minute.saturating_sub(minute_of(self.last_at)) < HISTORY_MINUTES as u64
     }
 
     /// Advances the window to `minute` and clears counts older than an hour.
@@ -144,7 +151,7 @@ impl Group {
 
 impl Recent {
     pub(crate) fn add(&self, refused: &RefusalEntry) {
-        let (key, at, id, software) = Key::of(refused);
+        let (key, at, software) = Key::of(refused);
         let [collateral_records, diverted_records, stops] = [
             Field::CollateralRecords,
             Field::DivertedRecords,
@@ -162,9 +169,9 @@ impl Recent {
                 groups.remove(&key);
             }
         }
-        let group = groups.entry(key).or_insert_with(|| Group::new(at));
-        if minute.saturating_sub(minute_of(group.last_at)) >= HISTORY_MINUTES as u64 {
-            *group = Group::new(at);
+        let group = groups.entry(key).or_insert_with(|| Group::new(refused, at));
+        if !group.is_active(minute) {
+            *group = Group::new(refused, at);
         }
         group.advance_to(minute);
         if let Some(count) = group.minutes.get_mut(slot_of(minute)) {
@@ -174,17 +181,23 @@ impl Recent {
         group.diverted_records.increase_by(diverted_records);
         group.producer_stops |= stops > 0;
         group.last_at = group.last_at.max(at);
-        first_chars(id, MAX_NAME_CHARS).clone_into(&mut group.last_id);
+        group.last = refused.clone();
         first_chars(software, MAX_NAME_CHARS).clone_into(&mut group.software);
+    }
+
+    /// Returns the latest refusal of each group that was active in the hour before `now`, newest first.
+    pub(crate) fn latest(&self, now: SystemTime) -> Vec<RefusalEntry> {
+        let groups = self.0.lock();
+        let mut active = Vec::from_iter(groups.values().filter(|it| it.is_active(minute_of(now))));
+        active.sort_by_key(|group| Reverse(group.last_at));
+        Vec::from_iter(active.into_iter().map(|group| group.last.clone()))
     }
 
     /// Returns the groups active in the hour before `now`, busiest in the last ten minutes first.
     pub(crate) fn groups(&self, now: SystemTime) -> Vec<RecentGroup> {
         let minute = minute_of(now);
         let mut groups = self.0.lock();
-        groups.retain(|_, group| {
-            minute.saturating_sub(minute_of(group.last_at)) < HISTORY_MINUTES as u64
-        });
+        groups.retain(|_, group| group.is_active(minute));
         let mut views: Vec<RecentGroup> = groups
             .iter_mut()
             .map(|(key, group)| {
@@ -226,7 +239,7 @@ impl Group {
             last_hour: sum(HISTORY_MINUTES as u64),
             first_at: self.first_at,
             last_at: self.last_at,
-            last_id: self.last_id.clone(),
+            last_id: self.last.id().to_owned(),
             is_exempt: false,
             by_minute,
         }
@@ -234,7 +247,7 @@ impl Group {
 }
 
 impl Key {
-    fn of(refused: &RefusalEntry) -> (Self, SystemTime, &str, &str) {
+    fn of(refused: &RefusalEntry) -> (Self, SystemTime, &str) {
         let short = |text: &str| first_chars(text, MAX_NAME_CHARS).to_owned();
         match refused {
             RefusalEntry::Sizegate(refusal) => (
@@ -246,7 +259,6 @@ impl Key {
                     action: refusal.action,
                 },
                 refusal.at,
-                &refusal.id,
                 &refusal.software,
             ),
             RefusalEntry::Broker(refusal) => (
@@ -258,7 +270,6 @@ impl Key {
                     action: Action::Reject,
                 },
                 refusal.at,
-                &refusal.id,
                 &refusal.software,
             ),
         }

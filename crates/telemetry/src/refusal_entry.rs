@@ -11,7 +11,7 @@ use sizegate_protocol::vocabulary::{Action, Codec, Fields, Gate, LimitSource};
 /// keeps its limits, consequences and fields. This leaves room for about 40 exceeded limits.
 const MAX_TEXT_BYTES: usize = 4_096;
 /// The maximum length of every other string. A client id can be 32,767 bytes long.
-const MAX_FIELD_BYTES: usize = 256;
+pub(crate) const MAX_FIELD_BYTES: usize = 256;
 
 /// A batch that was refused, or would have been. It has the fields of the bracketed suffix of the refusal's text, and
 /// identifies the client. It holds no record content other than `record_key`.
@@ -129,7 +129,7 @@ impl RefusalRecord {
 }
 
 /// Truncates at a character boundary and frees the unused capacity.
-fn truncate_in_place(text: &mut String, bytes: usize) {
+pub(crate) fn truncate_in_place(text: &mut String, bytes: usize) {
     text.truncate(first_bytes(text, bytes).len());
     text.shrink_to_fit();
 }

@@ -10,6 +10,7 @@ import { suspects, suspectLine } from "./lingering.js";
 import { recentTable, seenNow } from "./recent.js";
 import { whose } from "./replicas.js";
 import { isLowerBound, sampleNote } from "./sampling.js";
+import { sendersSection } from "./senders.js";
 import { GATES, count, forwarded, limitText, measured, number, scopeText, sourceText } from "./words.js";
 
 const REFUSALS = 10;
@@ -42,6 +43,7 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
     el("section", { "aria-labelledby": "h-sizes" },
       el("h2", { id: "h-sizes" }, "Size distribution"),
       chart(topic, sizes.sizes, refusals.refusals, here, params, width)),
+    sendersSection(sizes.senders),
     recentTable(state.recent, (group) => group.topic === name),
     family(state.families, name),
     consumers(state.lingering, name),
@@ -117,7 +119,7 @@ function chart(topic, sizes, refusals, here, params, width) {
 }
 
 function last(refusals, name) {
-  if (!refusals.length) return el("p", { class: "empty" }, "None of the last 1,000 refusals is for this topic.");
+  if (!refusals.length) return el("p", { class: "empty" }, "No recent refusal is for this topic.");
   return [
     el("ol", { class: "refusals" }, refusals.slice(0, REFUSALS).map(entry)),
     refusals.length > REFUSALS ? el("p", {}, link(`refusals?topic=${encodeURIComponent(name)}`, {}, "All refusals for this topic")) : null,

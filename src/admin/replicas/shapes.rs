@@ -25,7 +25,11 @@ const PATHS: [(&str, MergeStrategy); 9] = [
     ),
     (
         "/api/v1/sizes",
-        MergeStrategy::Merged(&[("topic", Text), ("sizes", Optional(&Object(SIZES)))]),
+        MergeStrategy::Merged(&[
+            ("topic", Text),
+            ("sizes", Optional(&Object(SIZES))),
+            ("senders", Added(&List(&SENDERS))),
+        ]),
     ),
     (
         "/api/v1/refusals",
@@ -205,6 +209,19 @@ const DISTRIBUTION: Fields = &[
         }),
     ),
 ];
+
+const SENDERS: Rows = concatenated(
+    Descending("size_bytes"),
+    "client_id",
+    &[
+        ("client_id", Text),
+        ("principal", OPTIONAL_TEXT),
+        ("software", Text),
+        ("size_bytes", Count),
+        ("at_least", Flag),
+        ("at", Text),
+    ],
+);
 
 const REFUSALS: Rows = concatenated(
     Descending("at"),

@@ -203,7 +203,7 @@ fn latest_refusal(
     let list = source::request(
         args,
         url,
-        &format!("/api/v1/refusals?topic={topic}&limit=1000&peers=1"),
+        &format!("/api/v1/refusals?topic={topic}&peers=1"),
         None,
     )?;
     let read = |refusal: &Value, is_same_library: Option<bool>| {

@@ -44,7 +44,7 @@ async fn the_sizes_endpoint_returns_histograms_by_gate_or_null_for_an_unseen_top
     assert_eq!(sizes["sizes"]["record"]["count"], 0);
     assert_eq!(
         server.json("/api/v1/sizes?topic=none").await,
-        json!({"topic": "none", "sizes": null})
+        json!({"topic": "none", "sizes": null, "senders": []})
     );
     assert_eq!(server.get("/api/v1/sizes").await.status, 400);
 }

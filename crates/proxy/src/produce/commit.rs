@@ -8,6 +8,7 @@ mod message;
 mod ordering;
 mod refuse;
 mod rewritten;
+pub(super) mod senders;
 #[cfg(test)]
 mod tests;
 mod verdict;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sizegate_cluster::{DegradationCause, Topic};
-use sizegate_policy::{LearnedBatchLimit, Limit, TopicPolicy};
+use sizegate_policy::{ClientRules, LearnedBatchLimit, Limit, TopicPolicy};
 use sizegate_telemetry::{LiveSnapshot, LiveState};
 
 use crate::shared::Shared;
@@ -15,6 +15,12 @@ impl LiveState for Shared {
 
     fn limits(&self, topic: &str) -> Vec<Limit> {
         self.limits_in_force(topic, self.cluster.topic(topic).as_ref())
+    }
+
+    fn rule(&self, topic: &str) -> Option<String> {
+        let policy = self.policy.load();
+        let rule = policy.rule_in_effect(topic, &ClientRules::default());
+        rule.map(|rule| rule.name.clone())
     }
 
     fn snapshot(&self, max_members: usize) -> LiveSnapshot {

@@ -14,6 +14,9 @@ pub trait LiveState: Send + Sync {
     /// Returns the effective limits of a topic, each with its source.
     fn limits(&self, topic: &str) -> Vec<Limit>;
 
+    /// Returns the name of the rule that gives a topic its action and limits.
+    fn rule(&self, topic: &str) -> Option<String>;
+
     /// Returns the rest of the state, with at most `max_members` family members. The bound is needed because anyone who may
     /// create topics can create families.
     fn snapshot(&self, max_members: usize) -> LiveSnapshot;

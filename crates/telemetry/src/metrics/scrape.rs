@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use sizegate_protocol::vocabulary::{Codec, FEW_BYTES, FEW_SECONDS, Gate, Histograms};
+use sizegate_protocol::vocabulary::{Codec, FEW_BYTES, FEW_SECONDS, Gate, Histograms, LIMITS};
 
 use super::live_state::{FamilyAlignment, LiveSnapshot, LiveState};
 use super::process::{PROOFS, ProcessCounters};
@@ -78,7 +78,7 @@ impl Scrape {
         metrics.push(dropped_lines);
         if let Some(live_state) = live_state {
             let snapshot = live_state.snapshot(self.topics.max_labels());
-            metrics.push(limit_gauges(&*live_state, &topics));
+            metrics.extend(policy_gauges(&*live_state, &topics));
             metrics.extend(live_gauges(&snapshot));
             metrics.extend(family_gauges(&snapshot.families));
         }
@@ -265,10 +265,13 @@ fn process(counters: &ProcessCounters) -> Vec<MetricFamily> {
     [inspection, inspection_seconds, request, proxy].into()
 }
 
-fn limit_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> MetricFamily {
+fn policy_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> [MetricFamily; 2] {
     let mut limits = MetricFamily::gauges(specs::LIMIT_BYTES);
-    // Many topics share `_other`, so no single limit applies to it.
+    let mut rules = MetricFamily::gauges(specs::TOPIC_RULE_INFO);
+    // Many topics share `_other`, so no single limit or rule applies to it.
     for topic in topics.iter().filter(|topic| topic.label() != OTHER) {
+        let rule = live_state.rule(topic.label());
+        rules.gauge(&[topic.label(), rule.as_deref().unwrap_or(LIMITS)], 1.0);
         // A ratio is not a size in bytes.
         for limit in live_state
             .limits(topic.label())
@@ -279,7 +282,7 @@ fn limit_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> Met
             limits.gauge(labels, limit.value as f64);
         }
     }
-    limits
+    [limits, rules]
 }
 
 fn live_gauges(state: &LiveSnapshot) -> [MetricFamily; 7] {

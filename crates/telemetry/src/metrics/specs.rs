@@ -44,6 +44,11 @@ pub(super) const LIMIT_BYTES: MetricSpec = (
     "The effective limit of a gate in bytes, with its source.",
     &["topic", "gate", "source"],
 );
+pub(super) const TOPIC_RULE_INFO: MetricSpec = (
+    "topic_rule_info",
+    "Always 1. Names the rule that applies to a topic, or `limits` if none does.",
+    &["topic", "rule"],
+);
 pub(super) const BATCH_WIRE_BYTES: MetricSpec = (
     "batch_wire_bytes",
     "Wire size of each record batch in bytes, including the 61-byte header. Kafka compares this size with \

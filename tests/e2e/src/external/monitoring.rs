@@ -10,3 +10,4 @@ pub(crate) mod metrics;
 pub(crate) mod refusal_topic;
 pub(crate) mod replicas;
 mod request_log;
+mod senders;

@@ -37,5 +37,5 @@ fn sampled_sizes_are_marked_and_exact_ones_are_not() {
         .arg("sampled", &sampled.name)
         .arg("unmeasured", &unmeasured.name)
         .arg("unruled", &unruled.name);
-    assert_all_passed(&browser.limit(BROWSING).run(), 5);
+    assert_all_passed(&browser.limit(BROWSING).run(), 6);
 }

@@ -15,6 +15,7 @@ use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
 use super::cost::failed_transaction;
 use super::message::Subject;
+use super::senders;
 use crate::client::ClientInfo;
 use crate::cpu::{with_inline_allowance, with_scratch};
 use crate::produce::evaluate::divert_obstacle;
@@ -65,6 +66,7 @@ impl Evaluator {
         let flagged = flagged_records(error_code, fails_whole, header, &violation, client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.refused.inc();
+        senders::note_batch(&metrics, measured, client);
         if is_loop {
             metrics.loops.inc();
         }
@@ -108,6 +110,7 @@ impl Evaluator {
         let (topic, client) = (&measured.topic, batch.client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
+        senders::note_batch(&metrics, measured, client);
         let may_offload = !matches!(measured.attempt.as_deref(), Some(Attempt::Outlives(_)));
         let is_inherited = topic.policy.is_inherited(&violation);
         let (would_divert, note) = if is_inherited {

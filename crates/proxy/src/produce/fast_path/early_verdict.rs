@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 use crate::client::ClientInfo;
 use crate::pipeline::Context;
 use crate::produce::Acks;
-use crate::produce::commit::may_linger;
+use crate::produce::commit::{may_linger, senders};
 use crate::produce::evaluate::{FIRST_BATCH_VERSION, is_checked_for_size};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::response::{ForwardedTally, SentBatches};
@@ -232,6 +232,7 @@ impl Evaluator {
             }
             self.count_proof(&measured);
             self.count_near(&measured, passing.request_bytes);
+            senders::note_batch(&measured.topic.metrics, &measured, client);
             forwarded.add(&measured.topic);
             sent.push(measured.sent(partition));
         }

@@ -10,7 +10,7 @@ use sizegate_protocol::count::Count as _;
 use sizegate_protocol::wire::api::FrameHead;
 
 use crate::pipeline::Context;
-use crate::produce::commit::may_linger;
+use crate::produce::commit::{may_linger, senders};
 use crate::produce::evaluator::Evaluator;
 use crate::produce::response::SentBatches;
 use crate::produce::sampling::needs_background;
@@ -47,6 +47,7 @@ impl Evaluator {
             }
             self.count(&mut measured, request.records, arrival.ended);
             self.count_near(&measured, request_bytes);
+            senders::note_batch(&topic.metrics, &measured, client);
             let sent = SentBatches::of(measured.sent(request.partition));
             if self.acks().broker_responds() {
                 expect(&request.head, sent);

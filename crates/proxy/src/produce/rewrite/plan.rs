@@ -177,6 +177,12 @@ impl Job {
     }
 }
 
+/// Returns the size of a batch's largest record.
+pub(super) fn largest_record_bytes(open: &OpenBatch) -> u64 {
+    let sizes = open.parts().map(|(_, parts)| parts.sizes.record_bytes);
+    sizes.max().unwrap_or(0)
+}
+
 fn opened_bytes(batch: &[u8], max_bytes: u64, decoders: &mut Decoders) -> u64 {
     close_bound(batch, max_bytes)
         .or_else(|| OpenBatch::allocation_bytes(batch, max_bytes, decoders))

@@ -78,6 +78,8 @@ pub(crate) struct Rewrite {
     /// The parts that follow in requests of their own.
     pub later: Vec<Vec<Bytes>>,
     pub moved: Moved,
+    /// The size of the largest record in the client's batch.
+    pub largest_record_bytes: u64,
 }
 
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use super::destination::Destination;
 use super::divide::{Oversized, converted, divide, stored_limit};
 use super::placeholder;
 use super::trailer::{Attribution, OpenRecord, push_copy};
-use crate::produce::rewrite::plan::{Job, Obstacle};
+use crate::produce::rewrite::plan::{Job, Obstacle, largest_record_bytes};
 use crate::produce::state::{DivertError, Diverted, Moved, Rewrite, ToRewrite};
 use crate::refusal_topic::format_key;
 
@@ -103,6 +103,7 @@ pub(crate) fn split(
         first: first_part,
         later,
         moved,
+        largest_record_bytes: largest_record_bytes(&open),
     };
     Ok((
         rewrite,
