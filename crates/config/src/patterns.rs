@@ -85,6 +85,25 @@ impl TopicPattern {
         TopicMatcher(compiled)
     }
 
+    /// Parses a command's argument. The command itself reports a name that no topic can have.
+    ///
+    /// # Errors
+    /// The text is an invalid glob or regular expression.
+    pub fn parse_argument(text: &str) -> Result<Self, String> {
+        if regex_source(text).is_none() && !is_glob(text) {
+            return Ok(Self::Exact(text.to_owned()));
+        }
+        Self::parse(text, None).map_err(|reason| match reason.as_str() {
+            "" => "the pattern is longer than a topic's name".to_owned(),
+            _ => reason,
+        })
+    }
+
+    /// Returns whether this is a single name.
+    pub const fn is_exact(&self) -> bool {
+        matches!(self, Self::Exact(_))
+    }
+
     pub(crate) fn parse(text: &str, main: Option<&str>) -> Result<Self, String> {
         if let Some(source) = regex_source(text) {
             let pattern = Self::Regex(source.to_owned());

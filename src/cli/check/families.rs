@@ -109,7 +109,7 @@ fn has_long_chain(policy: &Policy) -> bool {
 }
 
 /// Returns the names and globs of the rules and the families, with `{main}` replaced.
-fn named_topics(config: &Config) -> Vec<Arc<str>> {
+pub(super) fn named_topics(config: &Config) -> Vec<Arc<str>> {
     let text = |pattern: &TopicPattern| {
         (!matches!(pattern, TopicPattern::Regex(_))).then(|| pattern.text())
     };

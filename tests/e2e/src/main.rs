@@ -44,6 +44,7 @@ mod memory;
 mod own_addresses;
 mod pieces;
 mod probe;
+mod review;
 mod rules_hold;
 mod sampling;
 mod secrets;

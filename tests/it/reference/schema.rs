@@ -46,6 +46,10 @@ impl Target {
     /// Builds the schema of the section whose keys start with `prefix`.
     fn section(self, prefix: &str) -> Value {
         let mut section = self.mapping(false.into());
+        if prefix.is_empty() {
+            section["patternProperties"]["^x-"] =
+                json!({"description": "Ignored, so that it can hold YAML anchors."});
+        }
         for key in KEYS.iter() {
             let name = key.path.strip_prefix(prefix);
             if let Some(name) = name.filter(|name| !name.contains('.')) {

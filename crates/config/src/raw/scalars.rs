@@ -9,11 +9,13 @@ mod clients;
 mod ignore;
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 pub(crate) use addresses::{AwsRegion, BootstrapServer, HostName, HttpUrl, NodeIds, NodeName};
 pub(crate) use amounts::{Count, Interval, OrNone, Ratio, Share, Size};
 pub use amounts::{duration_text, parse_duration, parse_size, parse_size_or_zero};
 pub use ignore::parse_ignore;
+use regex::Regex;
 use sizegate_protocol::vocabulary::{
     Action, Codec, ErrorCode, FindingRule, Histograms, LIMITS, LogFormat, LogLevel,
     MAX_TOPIC_NAME_BYTES, RecordKey,
@@ -290,17 +292,24 @@ pub(crate) struct RuleName(pub(crate) String);
 
 impl Scalar for RuleName {
     fn allowed() -> String {
-        "a name of 1 to 100 letters, digits, `.`, `_` and `-`".to_owned()
+        "a name of 1 to 100 letters, digits, `.`, `_`, `-` and visible characters outside ASCII"
+            .to_owned()
     }
 
     fn read(text: &str) -> Result<Self, String> {
+        static WORD: LazyLock<Option<Regex>> = LazyLock::new(|| {
+            Regex::new(r"^[A-Za-z0-9._\-[^\p{ASCII}\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]]+$")
+                .ok()
+        });
+        // The expression takes a millisecond to compile, which the usual name does not need.
         let word = text
             .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))
+            || WORD.as_ref().is_some_and(|word| word.is_match(text));
         if text == LIMITS {
             // Refusals and metrics use this name for the `limits` section.
             Err("the name `limits` is reserved for the default limits".to_owned())
-        } else if word && (1..=100).contains(&text.len()) {
+        } else if word && (1..=100).contains(&text.chars().count()) {
             Ok(Self(text.to_owned()))
         } else {
             Err(String::new())

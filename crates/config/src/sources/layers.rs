@@ -53,6 +53,10 @@ pub(crate) fn merge(
         Some(path) => read_file(path, content, report)?,
         None => Value::new(None, ValueKind::Table(Map::new())),
     };
+    // Keys with this prefix only hold anchors, which are already expanded.
+    if let ValueKind::Table(section) = &mut root.kind {
+        section.retain(|key, _| !key.starts_with("x-"));
+    }
     // Record the locations first: the `config` crate drops the origin of sections that it merges.
     report.record_locations(&root);
     reject_path_keys(&mut root, report);

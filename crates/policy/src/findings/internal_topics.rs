@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sizegate_config::{Config, Lifetime, Rule};
+use sizegate_config::{Config, Lifetime, Mode, Rule};
 use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Limit};
 use sizegate_ticket::StoreKind;
 
@@ -20,6 +20,22 @@ type LimitedTopic<'a> = (&'a TopicFacts, Vec<Limit>);
 /// The alternative to exempting the topics of Kafka Streams.
 const OFFLOAD_STREAMS: &str = "To keep large values out of Kafka instead, give these topics a rule with `action: offload` and \
      `offload: {lifetime: reference}`";
+
+/// Returns the findings about internal topics that only `mode: observe` hides.
+///
+/// # Errors
+/// The rules cannot be compiled.
+pub fn internal_topics_once_enforced(comparison: &Comparison<'_>) -> Result<Vec<Finding>, String> {
+    let mut found = Vec::new();
+    if comparison.policy.observes() {
+        let enforcing = Config {
+            mode: Mode::Enforce,
+            ..comparison.config.clone()
+        };
+        find(&Comparison::new(&enforcing, comparison.facts)?, &mut found);
+    }
+    Ok(found)
+}
 
 /// Finds internal topics for which a limit in force, from any source, is below what the broker accepts.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
@@ -46,6 +62,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 .push((topic, over));
         }
     }
+    let mut free_names = free_rule_names(comparison.config);
     for ((rule_name, owner), limited) in limited {
         let origin = rule_name.map_or_else(|| LIMITS.to_owned(), |name| format!("rule {name}"));
         let mut values = vec![ComparedValue::new(
@@ -86,7 +103,12 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 lifted(&gates).join(", "),
                 rule.name
             ),
-            None => exemption_rule(comparison.config, &topics, &gates),
+            None => exemption_rule(
+                comparison.config,
+                &free_names.next().unwrap_or_default(),
+                &topics,
+                &gates,
+            ),
         };
         let suggests_offloading = owner == InternalTopicOwner::Streams && offloading_rule.is_none();
         found.push(Finding {
@@ -169,18 +191,26 @@ fn lifted(gates: &BTreeSet<Gate>) -> Vec<String> {
         .collect()
 }
 
+/// Returns names for new rules that no rule has yet.
+fn free_rule_names(config: &Config) -> impl Iterator<Item = String> {
+    let names =
+        std::iter::once("internal".to_owned()).chain((2_u64..).map(|n| format!("internal-{n}")));
+    names.filter(|name| config.rules.iter().all(|rule| rule.name != *name))
+}
+
 /// Proposes a first rule that exempts these topics. Its `none` values also override the defaults in `limits`.
-fn exemption_rule(config: &Config, topics: &[String], gates: &BTreeSet<Gate>) -> String {
+fn exemption_rule(
+    config: &Config,
+    name: &str,
+    topics: &[String],
+    gates: &BTreeSet<Gate>,
+) -> String {
     let by_default = config.limits.inside().map(|(gate, _)| gate);
     let gates: BTreeSet<Gate> = by_default.chain(gates.iter().copied()).collect();
     let none: String = lifted(&gates)
         .iter()
         .map(|none| format!(", {none}"))
         .collect();
-    let is_taken = |name: &String| config.rules.iter().any(|rule| rule.name == *name);
-    let mut names =
-        std::iter::once("internal".to_owned()).chain((2_u64..).map(|n| format!("internal-{n}")));
-    let name = names.find(|name| !is_taken(name)).unwrap_or_default();
     format!(
         "Add this as the first rule: {{name: {name}, topics: [{}], limits: {{batch_bytes: none{none}}}}}{}",
         topics.join(", "),

@@ -27,6 +27,11 @@ impl Policy {
             .among_except(topics.iter().copied(), &|topic| own.contains(topic))
     }
 
+    /// Returns whether sizegate itself writes to a topic, as a fallback or side topic.
+    pub fn is_own_topic(&self, topic: &str) -> bool {
+        self.is_own(topic, self.families())
+    }
+
     /// Returns whether a topic is a fallback topic, or the side topic of a topic that a rule diverts.
     fn is_own(&self, topic: &str, families: &Families) -> bool {
         let diverts_with = |origin: &str, template: &str| {

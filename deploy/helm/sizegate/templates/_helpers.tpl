@@ -43,7 +43,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if pick $sasl "oauth" "token_file" "aws_msk_iam" -}}true{{- end -}}
 {{- end -}}
 
-{{/* sizegate.yaml: the keys generated from the values, overridden by .Values.config. */}}
+{{/* sizegate.yaml: the keys generated from the values, overridden by .Values.config without its x- keys. */}}
 {{- define "sizegate.config" -}}
 {{- $cluster := dict "bootstrap_servers" .Values.bootstrapServers -}}
 {{- if .Values.clusterTls.enabled -}}
@@ -97,7 +97,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if (default dict .Values.adminToken).secret -}}
 {{- $_ := set $made.admin "token_file" "/etc/sizegate-admin-token/token" -}}
 {{- end -}}
-{{- toYaml (mustMergeOverwrite $made (deepCopy .Values.config)) -}}
+{{- $config := deepCopy .Values.config -}}
+{{- range keys $config }}{{ if hasPrefix "x-" . }}{{ $_ := unset $config . }}{{ end }}{{ end -}}
+{{- toYaml (mustMergeOverwrite $made $config) -}}
 {{- end -}}
 
 {{/* Converts a sizegate size (512MiB, 1gb), a Kubernetes quantity (768Mi, 1G) or a number to bytes. Empty for anything else. */}}

@@ -1,24 +1,18 @@
-//! Describes the difference between two configurations, for the log.
+//! Describes the difference between two configurations, for the log of a reload and for `check --against`.
 //!
 //! Invariant: only [`Config::to_json`] is compared, which hides secrets.
 
 use std::collections::HashMap;
 
 use serde_json::Value;
-use sizegate_config::Config;
 
-/// The number of changes that are listed. The others are counted.
-const MAX_CHANGES: usize = 20;
+use crate::types::Config;
 
-/// Lists the changes, such as `rules[orders].limits.record_bytes: 64KiB -> 128KiB`. Returns `None` if there are none.
-pub(super) fn describe(old: &Config, new: &Config) -> Option<String> {
+/// Lists the changed settings, such as `rules[orders].limits.record_bytes: 64KiB -> 128KiB`.
+pub fn changed_settings(old: &Config, new: &Config) -> Vec<String> {
     let mut changes = Vec::new();
     compare("", &old.to_json(), &new.to_json(), &mut changes);
-    if changes.len() > MAX_CHANGES {
-        let omitted = changes.split_off(MAX_CHANGES).len();
-        changes.push(format!("and {omitted} more"));
-    }
-    (!changes.is_empty()).then(|| changes.join("; "))
+    changes
 }
 
 fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
