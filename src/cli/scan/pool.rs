@@ -9,9 +9,11 @@
 use std::sync::Arc;
 
 use sizegate_cluster::StoredBatch;
+use sizegate_policy::{RecordSummary, Size, Violation};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
+use sizegate_protocol::inspect::BatchMaxima;
 use sizegate_proxy::{ConfirmationCache, DryRun, Shared};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -181,7 +183,26 @@ impl Worker {
         let tried = trial
             .judge(&self.topic, partition, &batch.bytes, measured)
             .await;
-        tally.record_verdict(&tried, partition, batch.base_offset);
+        tally.record_verdict(&tried, (partition, batch.base_offset), |violation| {
+            largest_size(violation, &header, measured)
+        });
+    }
+}
+
+/// Returns a batch's largest size at the gate of its violation, which names only the first record above the limit.
+fn largest_size(
+    violation: &Violation,
+    header: &BatchHeader,
+    measured: Option<BatchMaxima>,
+) -> Size {
+    let (gate, first_bytes) = (violation.limit.gate, violation.size.bytes());
+    let is_last = |record: RecordSummary| {
+        i64::from(record.index) >= i64::from(header.records_count).saturating_sub(1)
+    };
+    match measured.and_then(|measured| measured.largest.at(gate)) {
+        Some(bytes) if bytes >= first_bytes && violation.unreadable.is_none() => Size::Exact(bytes),
+        _ if violation.record.is_none_or(is_last) => violation.size,
+        _ => Size::AtLeast(first_bytes),
     }
 }
 

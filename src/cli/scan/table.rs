@@ -1,5 +1,6 @@
 //! Formats the results of a scan as text.
 
+use std::cmp::Reverse;
 use std::fmt::Write;
 
 use sizegate_policy::Size;
@@ -7,6 +8,21 @@ use sizegate_protocol::text::{counted, grouped, row, table};
 use sizegate_protocol::vocabulary::LimitSource;
 
 use super::tally::{Example, FindingKind, Occurrences, ScanFinding, TopicTally};
+
+/// Formats one row per topic, largest record first, and then the details of the topics that are over a limit.
+pub(super) fn survey(tallies: &[(String, TopicTally)]) -> String {
+    let mut tallies = Vec::from_iter(tallies);
+    tallies.sort_by_key(|(_, tally)| Reverse(tally.largest_record().map(Size::bytes)));
+    let mut rows = vec![row(["TOPIC", "LARGEST RECORD", "VERDICT"])];
+    rows.extend(tallies.iter().map(|(topic, tally)| {
+        let largest = tally
+            .largest_record()
+            .map_or_else(|| "-".to_owned(), size_text);
+        row([topic, &largest, tally.worst_verdict()])
+    }));
+    let over = tallies.iter().filter(|(_, tally)| tally.is_over_limit());
+    table(&rows) + "\n" + &String::from_iter(over.map(|(topic, tally)| text(topic, tally)))
+}
 
 /// Formats the results for one topic.
 pub(super) fn text(topic: &str, tally: &TopicTally) -> String {

@@ -229,12 +229,12 @@ impl TopicTally {
         }
     }
 
-    /// Records the verdict on a batch.
+    /// Records the verdict on a batch. `largest` returns the batch's largest size at the gate of a violation.
     pub(super) fn record_verdict(
         &mut self,
         evaluation: &DryRunResult,
-        partition: i32,
-        offset: i64,
+        (partition, offset): (i32, i64),
+        largest: impl Fn(&Violation) -> Size,
     ) {
         let (label, kind) = match evaluation.fate {
             PredictedVerdict::Forwarded => ("forwarded", None),
@@ -254,7 +254,8 @@ impl TopicTally {
         count.increment();
         if let Some(kind) = kind {
             for violation in &evaluation.over {
-                self.record_violation(kind, violation, partition, offset);
+                self.record_violation(kind, violation, partition, offset)
+                    .raise_to(Some(largest(violation)));
             }
         }
         for gate in &evaluation.near {
@@ -286,7 +287,7 @@ impl TopicTally {
         violation: &Violation,
         partition: i32,
         offset: i64,
-    ) {
+    ) -> &mut Occurrences {
         let limit = &violation.limit;
         let source = (limit.source, limit.name.as_deref().map(str::to_owned));
         let example = Example {
@@ -297,7 +298,7 @@ impl TopicTally {
                 .map(|record| record.index.saturating_add(1)),
             size: Some(violation.size),
         };
-        self.note(kind, limit.gate, Some(source), Some(limit.value), example);
+        self.note(kind, limit.gate, Some(source), Some(limit.value), example)
     }
 
     fn note(
@@ -307,29 +308,57 @@ impl TopicTally {
         source: Option<(LimitSource, Option<String>)>,
         limit_bytes: Option<u64>,
         example: Example,
-    ) {
+    ) -> &mut Occurrences {
         let found = self
             .found
             .entry(ScanFinding { kind, gate, source })
             .or_default();
         found.batches.increment();
         found.limit_bytes = limit_bytes.or(found.limit_bytes);
-        let is_larger = |size: &Size| {
-            found
-                .largest
-                .is_none_or(|largest| size.bytes() > largest.bytes())
-        };
-        if let Some(size) = example.size.filter(is_larger) {
-            found.largest = Some(size);
-        }
         if found.examples.len() < self.max_examples {
             found.examples.push(example);
         }
+        found
     }
 
     /// Returns whether any batch would be refused.
     pub(super) fn refuses(&self) -> bool {
         self.verdicts.get("refused").is_some_and(|count| *count > 0)
+    }
+
+    /// Returns whether any batch would be refused or diverted, or is only observed.
+    pub(super) fn is_over_limit(&self) -> bool {
+        self.found
+            .keys()
+            .any(|finding| finding.kind <= FindingKind::Diverted)
+    }
+
+    /// Returns the verdict that most needs attention.
+    pub(super) fn worst_verdict(&self) -> &'static str {
+        let mut by_severity =
+            ["refused", "diverted", "observed", "offloaded", "forwarded"].into_iter();
+        let unjudged = if self.unevaluated_batches > 0 {
+            "not checked"
+        } else {
+            "empty"
+        };
+        by_severity
+            .find(|label| self.verdicts.contains_key(label))
+            .unwrap_or(unjudged)
+    }
+
+    /// Returns the size of the largest record, if any was measured.
+    pub(super) fn largest_record(&self) -> Option<Size> {
+        let (_, sketch) = self.sizes().find(|(gate, _)| *gate == Gate::Record)?;
+        let bytes = sketch.largest();
+        let is_exact = self.skipped_max_bytes <= bytes as f64
+            && self.unmeasured_batches == 0
+            && self.unevaluated_batches == 0;
+        Some(if is_exact {
+            Size::Exact(bytes)
+        } else {
+            Size::AtLeast(bytes)
+        })
     }
 
     /// Returns the number of batches from which records would be diverted.
@@ -394,14 +423,20 @@ impl TopicTally {
 }
 
 impl Occurrences {
+    /// Raises the largest size. It is exact only if all sizes are, because any other may exceed it.
+    fn raise_to(&mut self, size: Option<Size>) {
+        self.largest = match (self.largest, size) {
+            (Some(Size::Exact(known)), Some(Size::Exact(new))) => Some(Size::Exact(known.max(new))),
+            (Some(known), Some(new)) => Some(Size::AtLeast(known.bytes().max(new.bytes()))),
+            (known, new) => known.or(new),
+        };
+    }
+
     /// Merges two sets of occurrences. Each holds its earliest examples, so the earliest overall are among them.
     fn merge(&mut self, other: Self, max_examples: usize) {
         self.batches.increase_by(other.batches);
         self.limit_bytes = self.limit_bytes.or(other.limit_bytes);
-        let bytes = |size: Option<Size>| size.map(Size::bytes);
-        if bytes(other.largest) > bytes(self.largest) {
-            self.largest = other.largest;
-        }
+        self.raise_to(other.largest);
         self.examples.extend(other.examples);
         self.examples
             .sort_by_key(|example| (example.partition, example.offset));

@@ -225,6 +225,11 @@ pub(super) fn family_pairs(text: &str) -> impl Iterator<Item = (String, String)>
 }
 
 impl MeasuredTopic {
+    /// Marks a topic that has sizes about which nothing is known.
+    pub(crate) const fn remove_bounds(&mut self) {
+        (self.unmeasured.record, self.unmeasured.uncompressed) = (f64::INFINITY, f64::INFINITY);
+    }
+
     fn histogram(&mut self, name: &str) -> &mut Histogram {
         match name {
             BATCH => &mut self.batch,

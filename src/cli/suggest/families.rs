@@ -44,6 +44,11 @@ impl Memberships {
         }
     }
 
+    /// Returns all members, including those without traffic.
+    pub(super) fn members(&self) -> impl Iterator<Item = &String> {
+        self.mains.keys()
+    }
+
     pub(super) fn mains_of(&self, topic: &str) -> impl Iterator<Item = &String> {
         self.mains.get(topic).into_iter().flatten()
     }

@@ -157,6 +157,53 @@ pub(super) fn suggest(measured: &MeasuredTopic, target: &Target) -> TopicLimits 
     limits
 }
 
+/// The lowest limits that a topic's traffic needs, in bytes. Zero means that nothing is known, or that the topic's own batch
+/// limit is enough.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Needs {
+    pub record: u64,
+    pub uncompressed: u64,
+    pub batch: u64,
+}
+
+impl Needs {
+    /// Returns a topic's needs, however few its sizes, or `None` if no useful limit is known to allow all of them.
+    pub(super) fn of(measured: &MeasuredTopic, target: &Target) -> Option<Self> {
+        let target = Target {
+            min_measured: 1.0,
+            ..*target
+        };
+        let (limits, unmeasured) = (suggest(measured, &target), &measured.unmeasured);
+        let need = |proposal: Proposal, bound: f64, floor: u64| match proposal {
+            Proposal::Limit(found) => Some(found.bytes),
+            Proposal::TooFew { .. } if bound == 0.0 => Some(0),
+            Proposal::TooFew { .. } => {
+                let needed = Some(with_share(bound, target.margin))
+                    .filter(|bytes| *bytes <= MAX_LIMIT_BYTES);
+                Some(needed?.next_power_of_two().max(floor))
+            }
+            Proposal::Leave { .. } | Proposal::Withheld { .. } => None,
+        };
+        let batch = match limits.batch {
+            Proposal::Leave {
+                all_within: Some(..=MAX_LIMIT_BYTES),
+                ..
+            }
+            | Proposal::TooFew { .. } => 0,
+            proposal => need(proposal, unmeasured.batch, BATCHING_BYTES)?,
+        };
+        (!unmeasured.is_offloaded).then_some(Self {
+            record: need(limits.record, unmeasured.record, MIN_RECORD_BYTES)?,
+            uncompressed: need(limits.uncompressed, unmeasured.uncompressed, BATCHING_BYTES)?,
+            batch,
+        })
+    }
+}
+
+fn with_share(bytes: f64, share: f64) -> u64 {
+    (bytes * (1.0 + share)).ceil() as u64
+}
+
 /// Raises a limit until it accepts unmeasured sizes of up to `bound` bytes, plus the margin.
 fn covering(mut found: Suggestion, histogram: &Histogram, bound: f64, target: &Target) -> Proposal {
     let measured = found.measured;
@@ -168,7 +215,7 @@ fn covering(mut found: Suggestion, histogram: &Histogram, bound: f64, target: &T
     }
     // The number of unmeasured sizes that a tighter limit would refuse is unknown.
     found.tighter = found.tighter.filter(|(bytes, _)| *bytes as f64 >= bound);
-    let needed = (bound * (1.0 + target.margin)).ceil() as u64;
+    let needed = with_share(bound, target.margin);
     if needed <= found.bytes {
         return Proposal::Limit(found);
     }
@@ -248,7 +295,7 @@ fn bound_for(histogram: &Histogram, count: f64) -> Option<u64> {
 /// Returns the lowest bound at or above `bytes` plus the margin. Only the bucket of a size is known, so the
 /// caller passes that bucket's bound.
 fn with_margin(histogram: &Histogram, bytes: u64, margin: f64) -> u64 {
-    let wanted = (bytes as f64 * (1.0 + margin)).ceil() as u64;
+    let wanted = with_share(bytes as f64, margin);
     bound_above(histogram, wanted).unwrap_or_else(|| wanted.next_power_of_two())
 }
 

@@ -15,11 +15,12 @@ use super::offload::Gain;
 use super::{Keep, SuggestArgs, TopicSuggestions};
 use crate::version;
 
-/// Writes a configuration with one rule per topic, and comments on the topics that get none.
+/// Writes a configuration with one rule per topic, comments on the topics that get none, and the rules for patterns.
 pub(super) fn yaml(
     args: &SuggestArgs,
     found: &BTreeMap<String, TopicSuggestions>,
     skipped: &[String],
+    pattern_rules: &str,
     has_other: bool,
     brokers: Option<&[HostPort]>,
 ) -> String {
@@ -40,7 +41,9 @@ pub(super) fn yaml(
         &mut out,
         format_args!("# {passes}. Future records may be larger, so start in observe mode."),
     );
-    if (found.values()).any(|found| matches!(found.limits.uncompressed, Proposal::Limit(_))) {
+    if !pattern_rules.is_empty()
+        || (found.values()).any(|found| matches!(found.limits.uncompressed, Proposal::Limit(_)))
+    {
         line(
             &mut out,
             format_args!(
@@ -97,7 +100,7 @@ pub(super) fn yaml(
     }
     line(&mut out, format_args!("{}", cluster_section(brokers)));
     line(&mut out, format_args!("mode: observe"));
-    if ready.is_empty() {
+    if ready.is_empty() && pattern_rules.is_empty() {
         line(&mut out, format_args!("rules: []"));
         return out;
     }
@@ -124,7 +127,7 @@ pub(super) fn yaml(
             line(&mut out, format_args!("      # {}", would_gain(gain)));
         }
     }
-    out
+    out + pattern_rules
 }
 
 /// Returns the `cluster` section. Unknown brokers get a placeholder, so that the output is still a valid configuration.
@@ -332,7 +335,7 @@ impl WithheldReason {
 }
 
 /// Replaces control characters, so that a name cannot end a YAML comment.
-fn one_line(text: &str) -> String {
+pub(super) fn one_line(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '\u{fffd}' } else { c })
         .collect()

@@ -15,4 +15,5 @@ pub(crate) mod remedies;
 pub(crate) mod rollout;
 pub(crate) mod scan;
 pub(crate) mod suggest;
+mod survey;
 mod transactions;

@@ -1,0 +1,237 @@
+//! Tests `scan` and `suggest` with patterns, and `check --cluster` for a policy of several teams.
+
+use serde_json::{Value, json};
+use sizegate_test_support::command::{self, CommandOutput};
+use sizegate_test_support::{
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
+};
+
+fn run(kafka: &Kafka, arguments: &[&str], yaml: &str) -> CommandOutput {
+    command::sizegate(
+        arguments,
+        &format!(
+            "cluster: {{bootstrap_servers: [{:?}]}}\n{yaml}",
+            kafka.bootstrap()
+        ),
+    )
+}
+
+fn send(address: &str, topic: &Topic, value_bytes: &[usize]) -> i16 {
+    let records = value_bytes.iter().map(|bytes| Record::filled(*bytes));
+    Connection::open(address).produce(9, -1, &[Part::new(topic, batch(records).build())])[0].code
+}
+
+/// Creates a team's topics, and returns their common prefix.
+fn team<const N: usize>(kafka: &Kafka, suffixes: [&str; N]) -> (String, [Topic; N]) {
+    let prefix = kafka.topic("team", 1, &[]).name + ".";
+    let topics = suffixes.map(|suffix| kafka.create_topic(&format!("{prefix}{suffix}"), 1, 1, &[]));
+    (prefix, topics)
+}
+
+/// Returns the rules of a suggestion, as `check` reads them.
+fn rules(output: &str) -> Value {
+    let yaml = &output[output.find("# Suggested").unwrap()..];
+    let checked = command::sizegate(&["check", "--output", "json"], yaml);
+    assert_eq!(checked.code, 0, "{yaml}\n{checked:?}");
+    checked.json()["config"]["rules"].clone()
+}
+
+#[test]
+fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let (prefix, [busy, quiet, member, changelog, _]) = team(
+        kafka,
+        ["busy", "quiet", "busy-dlt", "app-changelog", "empty"],
+    );
+    let sizegate = Sizegate::start(kafka, "inspection: {decode: always}");
+    let traffic = |address: &str| {
+        [
+            (&busy, &[500; 1_000][..]),
+            (&quiet, &[200_000]),
+            (&changelog, &[900_000]),
+        ]
+        .map(|(topic, sizes)| send(address, topic, sizes))
+    };
+    assert_eq!(traffic(&sizegate.bootstrap()), [0; 3]);
+    let (glob, regex, from) = (
+        format!("{prefix}*"),
+        format!("/{}.+/", prefix.replace('.', "[.]")),
+        format!("http://{}", sizegate.admin()),
+    );
+    let suggest = |pattern: &str| {
+        command::sizegate_without_config(&["suggest", "--from", &from, "--topic", pattern])
+    };
+    for pattern in [&glob, &regex] {
+        for output in [run(kafka, &["scan", pattern], ""), suggest(pattern)] {
+            assert_eq!(output.code, 0, "{output:?}");
+            let rules = rules(&output.out);
+            assert_eq!(rules.as_array().unwrap().len(), 2, "{rules}");
+            assert_eq!(
+                (&rules[0]["action"], &rules[0]["topics"]),
+                (&json!("observe"), &json!([changelog.name, member.name]))
+            );
+            assert_eq!(
+                (&rules[1]["topics"], &rules[1]["limits"]["record_bytes"]),
+                (&json!([pattern]), &json!("512KiB")),
+                "{output:?}"
+            );
+            let enforcing =
+                Sizegate::start(kafka, &output.out[output.out.find("\nrules:").unwrap()..]);
+            assert_eq!(traffic(&enforcing.bootstrap()), [0; 3]);
+            assert_eq!(send(&enforcing.bootstrap(), &busy, &[600_000]), 10);
+        }
+    }
+    let unmatched = format!("{prefix}none*");
+    for output in [
+        run(kafka, &["scan", &glob, &unmatched], ""),
+        suggest(&unmatched),
+    ] {
+        assert!(
+            output.code == 2 && output.err.contains(&unmatched),
+            "{output:?}"
+        );
+    }
+    assert_eq!(run(kafka, &["scan", "/(/"], "").code, 64);
+}
+
+#[test]
+fn a_survey_has_one_row_per_topic_and_details_only_for_those_over_a_limit() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let (prefix, [small, large, logs, side]) = team(kafka, ["a", "b", "logs", "logs.oversized"]);
+    for (topic, sizes) in [
+        (&small, &[9_000][..]),
+        (&large, &[30_000, 90_000]),
+        (&side, &[500_000]),
+    ] {
+        assert_eq!(send(&kafka.bootstrap(), topic, sizes), 0);
+    }
+    let yaml = format!(
+        "limits: {{record_bytes: 24KiB}}\nrules: [{{name: logs, topics: [{}], action: divert}}]",
+        logs.name
+    );
+    let glob = format!("{prefix}*");
+    let scanned = run(kafka, &["scan", &glob], &yaml);
+    let lines = Vec::from_iter(
+        scanned
+            .out
+            .lines()
+            .map(|line| Vec::from_iter(line.split_whitespace()).join(" ")),
+    );
+    let rows = [
+        format!("{} 90,011 refused", large.name),
+        format!("{} 9,011 forwarded", small.name),
+        format!("{} - empty", logs.name),
+        String::new(),
+    ];
+    assert_eq!((scanned.code, &lines[1..5]), (1, &rows[..]), "{scanned:?}");
+    assert_eq!(scanned.out.matches("p99.9  ").count(), 1, "{scanned:?}");
+    assert!(
+        scanned.out.contains("largest 90,011; at 0@0 (record 1)"),
+        "{scanned:?}"
+    );
+
+    let absent = format!("{prefix}absent");
+    let incomplete = run(kafka, &["scan", &glob, &absent, "--output", "json"], &yaml);
+    let json = incomplete.json();
+    assert_eq!(
+        (incomplete.code, json["topics"].as_array().unwrap().len()),
+        (2, 3)
+    );
+    assert!(
+        json["incomplete"][0].as_str().unwrap().contains(&absent),
+        "{json}"
+    );
+}
+
+#[test]
+fn suggest_says_that_it_covers_only_one_of_several_replicas() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let topic = kafka.topic("replicas", 1, &[]);
+    for (peers, warns) in [("127.0.0.1:1", true), ("", false)] {
+        let sizegate = Sizegate::builder(&kafka.bootstrap())
+            .env("SIZEGATE__ADMIN__PEERS", peers)
+            .start();
+        send(&sizegate.bootstrap(), &topic, &[10]);
+        let output = command::sizegate_without_config(&[
+            "suggest",
+            "--from",
+            &format!("http://{}", sizegate.admin()),
+        ]);
+        assert_eq!(
+            (output.code, output.err.contains("admin.peers")),
+            (0, warns),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn observe_mode_turns_limited_internal_topics_into_advice_and_a_review_covers_all_topics() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let (prefix, [changelog, offsets, plain]) =
+        team(kafka, ["app-changelog", "connect-offsets", "plain"]);
+    let rules = |more: &str| {
+        format!(
+            "rules: [{{name: team, topics: ['/{prefix}.+/'], limits: {{record_bytes: 64KiB}}{more}}}]\n"
+        )
+    };
+    let advice = |yaml: &str| {
+        let json = run(kafka, &["check", "--cluster", "--output", "json"], yaml).json();
+        assert!(
+            json["findings"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .all(|it| it["rule"] != "internal_topic"),
+            "{json}"
+        );
+        let all = json["advice"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(ToString::to_string);
+        Vec::from_iter(all.filter(|text| text.contains("internal_topic")))
+    };
+    let [streams, connect] = &advice(&(rules("") + "mode: observe"))[..] else {
+        panic!()
+    };
+    assert!(
+        streams.contains(&format!("name: internal, topics: [{}]", changelog.name)),
+        "{streams}"
+    );
+    assert!(
+        connect.contains(&format!("name: internal-2, topics: [{}]", offsets.name)),
+        "{connect}"
+    );
+    assert!(advice(&(rules(", action: observe") + "mode: observe")).is_empty());
+    assert!(
+        advice(&(rules("") + "mode: observe\nignore: [{finding: internal_topic, reason: known}]"))
+            .is_empty()
+    );
+
+    let old = sizegate_test_support::process::new_dir("review").join("old.yaml");
+    std::fs::write(
+        &old,
+        format!(
+            "cluster: {{bootstrap_servers: [{:?}]}}\n{}",
+            kafka.bootstrap(),
+            rules(", action: observe")
+        ),
+    )
+    .unwrap();
+    let arguments = [
+        "check",
+        "--cluster",
+        "--output",
+        "json",
+        "--against",
+        old.to_str().unwrap(),
+    ];
+    let group = json!({"topics": [changelog.name, offsets.name, plain.name], "changes": {"action": {"old": "observe", "new": "reject"}}, "is_stricter": true});
+    let expected =
+        json!({"groups": [group], "settings": ["rules[team].action: observe -> reject"]});
+    assert_eq!(
+        run(kafka, &arguments, &rules("")).json()["against"],
+        expected
+    );
+}
