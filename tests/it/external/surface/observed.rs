@@ -463,6 +463,15 @@ fn list_offline_commands(entries: &mut Entries) {
         entries,
     );
 
+    let [old, new] = [("old.yaml", 2), ("new.yaml", 1)].map(|(name, kib)| {
+        write(name, &format!("cluster: {{bootstrap_servers: [localhost:9092]}}\nlimits: {{record_bytes: {kib}KiB}}"))
+    });
+    list_command(
+        "check --no-secrets",
+        &["--config", &new, "--against", &old],
+        entries,
+    );
+
     let certs = Certs::generate(dir.path());
     let (ca, cert, key) = (certs.ca(), certs.cert("server"), certs.key("server"));
     let secured = json!({
