@@ -36,7 +36,8 @@ fn every_help_text_carries_an_example_that_parses() {
             .split(['|', '>', '<'])
             .next()
             .unwrap_or_default()
-            .split_whitespace();
+            .split_whitespace()
+            .map(|word| word.trim_matches('\''));
         assert!(Cli::command().try_get_matches_from(words).is_ok(), "{line}");
     }
 }

@@ -183,6 +183,12 @@ fn the_ci_recipe_fails_only_for_a_bad_policy_without_secrets_or_a_broker() {
     let login = "{sasl: {mechanism: PLAIN, username: sizegate, password_file: absent-password}}";
     let cluster =
         format!("cluster: {{bootstrap_servers: ['127.0.0.1:{closed}'], admin: {login}}}\n");
+    fs::write(dir.join("sizegate.yaml"), &cluster).unwrap();
+    let commit = "git init -q && git add . && git -c user.name=test -c user.email=test@example.com commit -qm first";
+    stdout(&shell(
+        &dir,
+        &format!("{commit} && git update-ref refs/remotes/origin/main HEAD"),
+    ));
     for (limit, code) in [("128KiB", 0), ("64KiB", 1), ("512KiB", 1), ("large", 64)] {
         let rules = block("remedy:").replace("128KiB", limit);
         fs::write(

@@ -67,7 +67,7 @@ fn check_and_run_reject_the_same_configurations() {
                 "{MINIMAL}rules: [{{name: a, topics: [{}]}}]",
                 patterns.join(", ")
             ),
-            "exceeds size limit",
+            "exceed the limit of 10 MiB when compiled",
         ),
     ] {
         let error = folder.rejected(&yaml);

@@ -41,7 +41,8 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
     reader.read(&guide, |reader, mut step| {
         match step.title.as_str() {
             "Rollout" | "Prerequisites" => return step.skip(),
-            "Check the configuration" => {
+            "Survey the cluster" => {
+                reader.terminal.follow(&mut step, 0);
                 observe(reader, &mut step, choices);
                 reader.terminal.follow(&mut step, 0);
                 return;
@@ -99,7 +100,6 @@ fn observe(reader: &mut Reader, step: &mut Step, choices: Choices) {
 
 fn choose_limits(reader: &mut Reader, step: &mut Step, choices: Choices) {
     let suggested = reader.terminal.follow(step, 0);
-    reader.terminal.follow(step, 0);
     let (topic, mut rule) = (choices.topic, step.take("yaml"));
     if choices.takes_suggestion {
         let start = suggested.find(&format!("  - name: \"{topic}\"")).unwrap();
@@ -110,7 +110,7 @@ fn choose_limits(reader: &mut Reader, step: &mut Step, choices: Choices) {
     // An action in the example would stay in effect after `mode: enforce`.
     assert!(!rule.contains("    action:"), "{rule}");
     if choices.keeps_other_rules
-        && step.says("Unless the file has `mode: observe`, add `action: observe` to that rule")
+        && step.says("Unless the file has `mode: observe`, add `action: observe` to each new rule")
     {
         rule.push_str(OBSERVING);
     }
