@@ -32,7 +32,8 @@ pub(super) async fn topics(
     let wide = Vec::from_iter(patterns.iter().filter(|it| !it.is_exact()).cloned());
     if let Some(pattern) = first_unmatched(&wide, &listed) {
         return Err(format!(
-            "no topic matches `{}`. A pattern skips side topics, fallback topics, Kafka's own, and those without the Describe permission",
+            "no topic matches `{}`. A pattern skips side topics, fallback topics, Kafka's own, and those \
+             without the Describe permission",
             pattern.text()
         ));
     }

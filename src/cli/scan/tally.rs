@@ -96,6 +96,8 @@ pub(super) struct TopicTally {
     pub(super) unmeasured_batches: u64,
     /// The offsets that retention deleted during the scan, before they were read.
     pub(super) deleted_offsets: u64,
+    /// Whether an error ended the reading early.
+    pub(super) is_incomplete: bool,
     pub(super) verdicts: BTreeMap<&'static str, u64>,
     pub(super) offloaded_records: u64,
     pub(super) offloaded_bytes: u64,
@@ -335,23 +337,21 @@ impl TopicTally {
 
     /// Returns the verdict that most needs attention.
     pub(super) fn worst_verdict(&self) -> &'static str {
-        let mut by_severity =
-            ["refused", "diverted", "observed", "offloaded", "forwarded"].into_iter();
-        let unjudged = if self.unevaluated_batches > 0 {
-            "not checked"
-        } else {
-            "empty"
-        };
-        by_severity
-            .find(|label| self.verdicts.contains_key(label))
-            .unwrap_or(unjudged)
+        let has = |label: &&str| self.verdicts.contains_key(label);
+        let over = ["refused", "diverted", "observed"].into_iter().find(has);
+        let within = ["offloaded", "forwarded"].into_iter().find(has);
+        over.or(self.is_incomplete.then_some("incomplete"))
+            .or(within)
+            .or((self.unevaluated_batches > 0).then_some("not checked"))
+            .unwrap_or("empty")
     }
 
     /// Returns the size of the largest record, if any was measured.
     pub(super) fn largest_record(&self) -> Option<Size> {
         let (_, sketch) = self.sizes().find(|(gate, _)| *gate == Gate::Record)?;
         let bytes = sketch.largest();
-        let is_exact = self.skipped_max_bytes <= bytes as f64
+        let is_exact = !self.is_incomplete
+            && self.skipped_max_bytes <= bytes as f64
             && self.unmeasured_batches == 0
             && self.unevaluated_batches == 0;
         Some(if is_exact {
@@ -528,6 +528,21 @@ mod tests {
             limit_bytes: Some(10),
             examples: offsets.iter().map(example).collect(),
         }
+    }
+
+    #[test]
+    fn a_topic_that_was_not_read_to_its_end_is_neither_empty_nor_forwarded() {
+        let mut tally = TopicTally::new(1, 1);
+        assert_eq!(tally.worst_verdict(), "empty");
+        tally.is_incomplete = true;
+        tally.sketch(Gate::Record, 500);
+        tally.verdicts.insert("forwarded", 1);
+        assert_eq!(
+            (tally.worst_verdict(), tally.largest_record()),
+            ("incomplete", Some(Size::AtLeast(500)))
+        );
+        tally.verdicts.insert("refused", 1);
+        assert_eq!(tally.worst_verdict(), "refused");
     }
 
     #[test]
