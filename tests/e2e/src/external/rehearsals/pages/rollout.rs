@@ -42,7 +42,8 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
         match step.title.as_str() {
             "Rollout" | "Prerequisites" => return step.skip(),
             "Survey the cluster" => {
-                reader.terminal.follow(&mut step, 0);
+                let would_refuse = reader.has_rule(topic);
+                reader.terminal.follow(&mut step, would_refuse.into());
                 observe(reader, &mut step, choices);
                 reader.terminal.follow(&mut step, 0);
                 return;
