@@ -16,7 +16,7 @@ use bytes::Bytes;
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::wire::Malformed;
 use sizegate_protocol::wire::share_fetch::SharePartition;
-use sizegate_store::Failure;
+use sizegate_store::{Failure, ValuePin};
 use sizegate_ticket::{Delivery, FailureClass, RewriteError, deliver};
 
 use super::ahead::Horizon;
@@ -200,10 +200,15 @@ fn only(batch: &TicketBatch, kept: &[RecordAt]) -> Result<Vec<Bytes>, RewriteErr
     deliver(&batch.batch, u32::MAX, &deliveries)
 }
 
-/// Resolves the tickets of records that no consumer is waiting for, and copies those that are at risk. Returns whether a
-/// consumer that acquired them again would receive values.
-pub(crate) async fn check_acquired(mut job: Job) -> bool {
-    let chosen = run::resolve_tickets(&mut job, |_| {}).await;
+/// Resolves the tickets of records that no consumer is waiting for, and copies those that are at risk. If a consumer that
+/// acquired them again would receive values, returns the pins that keep those values cached.
+pub(crate) async fn check_acquired(mut job: Job) -> Option<Vec<ValuePin>> {
+    let mut pins = Vec::new();
+    let chosen = run::resolve_tickets(&mut job, |chosen| {
+        let tickets = chosen.iter().flat_map(|partition| &partition.tickets);
+        pins.extend(tickets.filter_map(|ticket| ticket.pending_value()?.pin()));
+    })
+    .await;
     run::trim_cache(&job);
     let is_resolved = |ticket: &ChosenTicket| delivery(ticket).is_some();
     let mut is_deliverable = true;
@@ -216,7 +221,7 @@ pub(crate) async fn check_acquired(mut job: Job) -> bool {
             copy_at_risk(&job, partition, offsets);
         }
     }
-    is_deliverable
+    is_deliverable.then_some(pins)
 }
 
 /// Copies the tickets at these offsets to the fallback topic, if the broker may archive them instead of delivering them again.

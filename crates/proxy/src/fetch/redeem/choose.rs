@@ -38,6 +38,16 @@ pub(super) struct ChosenTicket {
     pub state: TicketState,
 }
 
+impl ChosenTicket {
+    /// Returns the read that the ticket is waiting for.
+    pub(super) const fn pending_value(&self) -> Option<&PendingValue> {
+        match &self.state {
+            TicketState::Reading(waiting) => Some(waiting),
+            _ => None,
+        }
+    }
+}
+
 pub(super) enum TicketState {
     /// The value has been requested from the store.
     Reading(PendingValue),

@@ -94,10 +94,7 @@ pub(super) fn pin_next_value(partition: &ChosenPartition) -> Option<ValuePin> {
     let waiting = partition
         .tickets
         .iter()
-        .find_map(|ticket| match &ticket.state {
-            TicketState::Reading(waiting) => Some(waiting),
-            _ => None,
-        })?;
+        .find_map(ChosenTicket::pending_value)?;
     (!super::build::delivers_records(partition) && waiting.last_failure().is_none())
         .then(|| waiting.pin())?
 }

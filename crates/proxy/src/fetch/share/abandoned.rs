@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sizegate_cluster::Position;
 use sizegate_protocol::wire::share_fetch::SharePartition;
+use sizegate_store::ValuePin;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::claims::Pause;
@@ -23,15 +24,15 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const DELETION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Holds `pause` until the records can be delivered or are deleted, or until the group has left. Shutdown waits for `token`,
-/// which is held until any copies have been started.
+/// which is held until any copies have been started. Returns the pins of the values that can be delivered.
 pub(super) async fn protect(
     shared: Arc<Shared>,
     partition: SharePartition,
     pause: Arc<Pause>,
     mut acquired: Acquired,
     mut token: Option<TaskTrackerToken>,
-) {
-    let Some(claims) = &shared.claims else { return };
+) -> Option<Vec<ValuePin>> {
+    let claims = shared.claims.as_ref()?;
     // The copy releases the rest of the response.
     acquired.records = Bytes::copy_from_slice(&acquired.records);
     let _kept = shared.share_pauses.keep(acquired.records.len());
@@ -39,7 +40,7 @@ pub(super) async fn protect(
     let resolved = async {
         loop {
             let candidate = acquired.candidate(0, partition, Some(pause.topic()), claims);
-            let is_deliverable = check_acquired(Job {
+            let pins = check_acquired(Job {
                 node_id: None,
                 shared: Arc::clone(&shared),
                 cpu: cpu.clone(),
@@ -51,9 +52,10 @@ pub(super) async fn protect(
                 absence: Duration::ZERO,
                 max_delay: Duration::MAX,
                 rules: None,
-            });
-            if is_deliverable.await || pause.is_over() {
-                return;
+            })
+            .await;
+            if pins.is_some() || pause.is_over() {
+                return pins;
             }
             token.take();
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -79,7 +81,7 @@ pub(super) async fn protect(
     };
     tokio::select! {
         biased;
-        () = resolved => {}
-        () = deleted => {}
+        pins = resolved => pins,
+        () = deleted => None,
     }
 }

@@ -150,13 +150,18 @@ impl Backlog {
             .as_ref()
             .map(|claims| claims.fallbacks().protecting.token());
         crate::task::spawn(async move {
-            let _ = tokio::time::timeout(timeout, dropped).await;
+            let is_consumer_late = tokio::time::timeout(timeout, dropped).await.is_err();
             let (Some(withheld), Some(topic)) = (withheld.lock().take(), topic) else {
                 return;
             };
             let pause = withheld.pause;
             let pause = pause.unwrap_or_else(|| shared.share_pauses.pause(&key, &topic));
-            abandoned::protect(shared, key.1, pause, withheld.acquired, token).await;
+            let pins = abandoned::protect(shared, key.1, pause, withheld.acquired, token).await;
+            // A slow consumer acquires the records again with its first request after their lock has ended. Its response then has
+            // little time for reads, so the values must outlast the cache's usual age.
+            if let Some(_pins) = pins.filter(|_| is_consumer_late) {
+                tokio::time::sleep(timeout.saturating_add(lock_timeout)).await;
+            }
         });
     }
 

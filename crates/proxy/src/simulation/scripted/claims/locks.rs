@@ -36,6 +36,23 @@ fn a_wait_for_a_value_leaves_a_slow_consumer_enough_of_its_lock() {
     }
 }
 
+#[test]
+fn a_slow_consumer_receives_withheld_values_with_their_next_delivery() {
+    // The values leave the cache 30 s after their read, and the next delivery follows two absences after the first.
+    for absence_ms in [20_000, 28_000, 29_800] {
+        let claims = ClaimPlan {
+            lock_ms: 30_000,
+            delivery_limit: 2,
+            ..slow_store(3000)
+        };
+        let mut scenario = with_backlog(claims, 0, consumer(SHARE_FETCH, absence_ms));
+        scenario.clients[1] = producer((SCANS, 0), 2, &[3000, 6000]);
+        let history = passes(&scenario);
+        assert_eq!(offloaded_receipts(&history, 2).len(), 4, "{absence_ms}");
+        assert!(history.claims.fallbacks.is_empty(), "{absence_ms}");
+    }
+}
+
 /// Returns a scenario in which slow reads for other consumers keep the memory for values full. A share consumer leaves after
 /// each response. Its offloaded partition has one compressed batch with `count` small records and a ticket.
 fn with_full_pool(count: usize, latency_ms: u64) -> Scenario {
