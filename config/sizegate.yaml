@@ -258,7 +258,7 @@ limits:
       # it fits.
       #above: 64KiB
       # Refuses a batch with a larger value at the `value` gate, and uploads nothing. It must be at least `above`, or `none`,
-      # the default. It does not apply to the members of an enforcing family, or to tickets.
+      # the default. It does not apply to the members of an enforcing family.
       #max_bytes: 20MiB
       # How long objects live. `age` objects expire after `claim_check.retention`. `reference` objects stay in
       # `claim_check.reference_store` until no ticket refers to them. With `age`, a topic that is compacted or keeps

@@ -198,3 +198,15 @@ fn a_maximum_below_the_threshold_is_a_mistake() {
         );
     }
 }
+
+#[test]
+fn a_maximum_must_have_room_for_the_largest_ticket() {
+    for (max_bytes, code) in [(4095, 64), (4096, 0)] {
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['127.0.0.1:1']}}\n{}",
+            Folder::new().yaml(&format!(", above: 1KiB, max_bytes: {max_bytes}"))
+        );
+        let checked = command::sizegate(&["check"], &yaml);
+        assert_eq!(checked.code, code, "{checked:?}");
+    }
+}

@@ -5,10 +5,8 @@
 
 use sizegate_policy::Violation;
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict};
-use sizegate_ticket::{MAX_TICKET_BYTES, SearchResult, search};
 
 use super::{Batch, BatchEvaluator, Stop};
-use crate::cpu::{MAX_INLINE_BYTES, with_scratch};
 use crate::produce::decode_key::Pass;
 use crate::produce::inspect::InspectScope;
 use crate::produce::state::Measured;
@@ -31,7 +29,7 @@ impl BatchEvaluator<'_> {
             return Stop::Over(first);
         };
         let limits = ContentLimits {
-            value_bytes: Some(allowing_tickets(limit.value, batch.bytes)),
+            value_bytes: Some(limit.value),
             ..ContentLimits::NONE
         };
         let (contents, is_final) = self.inspect(
@@ -63,20 +61,5 @@ impl BatchEvaluator<'_> {
             .also
             .retain(|other| other.limit.gate != limit.gate && !policy.would_offload(other));
         Stop::Over(violation)
-    }
-}
-
-/// Raises a limit to the size of the largest ticket, if it is lower and the batch has the name of the ticket header.
-fn allowing_tickets(limit_bytes: u64, batch: &[u8]) -> u64 {
-    let (ticket_bytes, mut budget_bytes) = (MAX_TICKET_BYTES as u64, MAX_INLINE_BYTES);
-    let has_ticket = limit_bytes < ticket_bytes
-        && matches!(
-            with_scratch(|scratch| search(batch, &mut budget_bytes, scratch.decoders())),
-            SearchResult::Found { .. }
-        );
-    if has_ticket {
-        ticket_bytes
-    } else {
-        limit_bytes
     }
 }
