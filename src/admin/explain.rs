@@ -9,11 +9,16 @@ use axum::extract::{DefaultBodyLimit, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{MethodRouter, post};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sizegate_policy::explain::{Answer, BadQuestion, Question};
+use serde_json::Value;
+use serde_path_to_error::Segment;
+use sizegate_policy::explain::{
+    self, Answer, BadQuestion, Diagnosis, NOT_RECOGNISED, Producer, Question,
+};
 use tokio::sync::Semaphore;
 
-use super::json::{Params, json_error};
+use super::json::Params;
 use super::renderer::{RenderError, blocking};
 use super::state::AdminState;
 
@@ -43,15 +48,68 @@ fn limited(route: MethodRouter<AdminState>, max_body_bytes: usize) -> MethodRout
     ))
 }
 
-/// Describes a body that cannot be read.
-fn reject(rejection: &JsonRejection, max_body_bytes: usize) -> Response {
-    let text = match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => {
-            format!("the request's body exceeds the limit of {max_body_bytes} bytes")
+/// The reason why a request has no answer.
+#[derive(Debug, Serialize)]
+struct Unanswered {
+    #[serde(skip)]
+    status: StatusCode,
+    error: String,
+    /// The field that is at fault, which lets a form mark its input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    field: Option<String>,
+}
+
+impl Unanswered {
+    const fn bad_request(error: String, field: Option<String>) -> Self {
+        Self {
+            status: StatusCode::BAD_REQUEST,
+            error,
+            field,
         }
-        _ => rejection.body_text(),
-    };
-    json_error(StatusCode::BAD_REQUEST, text)
+    }
+}
+
+impl From<BadQuestion> for Unanswered {
+    fn from(error: BadQuestion) -> Self {
+        let status = match error {
+            BadQuestion::UnknownTopic(_) => StatusCode::NOT_FOUND,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Self {
+            status,
+            error: error.to_string(),
+            field: Some(error.field().to_owned()),
+        }
+    }
+}
+
+impl IntoResponse for Unanswered {
+    fn into_response(self) -> Response {
+        (self.status, Json(self)).into_response()
+    }
+}
+
+type Body = Result<Json<Value>, JsonRejection>;
+
+/// Reads a request's body. It is parsed as JSON first, so that the error for a field has no line and column.
+fn read<T: DeserializeOwned>(body: Body, max_body_bytes: usize) -> Result<T, Unanswered> {
+    let Json(json) = body.map_err(|rejection| {
+        let error = match rejection.status() {
+            StatusCode::PAYLOAD_TOO_LARGE => {
+                format!("the request's body exceeds the limit of {max_body_bytes} bytes")
+            }
+            _ => rejection.body_text(),
+        };
+        Unanswered::bad_request(error, None)
+    })?;
+    serde_path_to_error::deserialize(json).map_err(|error| {
+        let field = error.path().iter().next_back().map(Segment::to_string);
+        let prefix = field.as_ref().map(|field| format!("{field}: "));
+        Unanswered::bad_request(
+            format!("{}{}", prefix.unwrap_or_default(), error.inner()),
+            field,
+        )
+    })
 }
 
 /// Runs `work` on a blocking thread, which holds a permit even if the client disconnects.
@@ -68,11 +126,18 @@ async fn run<T: Send + 'static>(
 }
 
 #[derive(Debug, Deserialize)]
-struct ExplainQuery {
-    /// `summary` or `details`: adds the command's output to the response.
+struct Query {
+    /// `summary` or `details`: adds the command's output to the response of `explain`.
     text: Option<String>,
     /// [`Question::producer`] as JSON.
     producer: Option<String>,
+}
+
+impl Query {
+    fn producer(&self) -> Result<Producer, Unanswered> {
+        serde_json::from_str(self.producer.as_deref().unwrap_or("{}"))
+            .map_err(|error| Unanswered::bad_request(format!("producer: {error}"), None))
+    }
 }
 
 #[derive(Serialize)]
@@ -86,39 +151,23 @@ struct ExplainResponse {
 async fn explain(
     State(state): State<AdminState>,
     permits: Permits,
-    Params(query): Params<ExplainQuery>,
-    question: Result<Json<Question>, JsonRejection>,
-) -> Result<Response, RenderError> {
-    let mut question = match question {
-        Ok(Json(question)) => question,
-        Err(rejection) => return Ok(reject(&rejection, MAX_QUESTION_BYTES)),
-    };
-    question.producer = match serde_json::from_str(query.producer.as_deref().unwrap_or("{}")) {
-        Ok(producer) => producer,
-        Err(error) => {
-            return Ok(json_error(
-                StatusCode::BAD_REQUEST,
-                format!("producer: {error}"),
-            ));
-        }
-    };
-    let answer = move || state.proxy.explain(&question);
-    Ok(match run(permits, answer).await? {
-        Ok(answer) => {
-            let text = query.text.map(|form| {
-                if form == "details" {
-                    answer.details()
-                } else {
-                    answer.summary()
-                }
-            });
-            Json(ExplainResponse { answer, text }).into_response()
-        }
-        Err(error @ BadQuestion::UnknownTopic(_)) => {
-            json_error(StatusCode::NOT_FOUND, error.to_string())
-        }
-        Err(error) => json_error(StatusCode::BAD_REQUEST, error.to_string()),
+    Params(query): Params<Query>,
+    body: Body,
+) -> Result<Result<Json<ExplainResponse>, Unanswered>, RenderError> {
+    run(permits, move || {
+        let mut question: Question = read(body, MAX_QUESTION_BYTES)?;
+        question.producer = query.producer()?;
+        let answer = state.proxy.explain(&question)?;
+        let text = query.text.map(|form| {
+            if form == "details" {
+                answer.details()
+            } else {
+                answer.summary()
+            }
+        });
+        Ok(Json(ExplainResponse { answer, text }))
     })
+    .await
 }
 
 #[derive(Debug, Deserialize)]
@@ -130,28 +179,49 @@ struct DiagnoseRequest {
     question: Question,
 }
 
+#[derive(Serialize)]
+struct DiagnoseResponse {
+    #[serde(flatten)]
+    diagnosis: Diagnosis,
+    /// The complete answer, if the diagnosis describes a record.
+    answer: Option<Answer>,
+    /// The reason why such a record has no answer. The diagnosis holds anyway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    answer_error: Option<String>,
+}
+
 async fn diagnose(
+    State(state): State<AdminState>,
     permits: Permits,
-    request: Result<Json<DiagnoseRequest>, JsonRejection>,
-) -> Result<Response, RenderError> {
-    let DiagnoseRequest { error, question } = match request {
-        Ok(Json(request)) => request,
-        Err(rejection) => return Ok(reject(&rejection, MAX_ERROR_BYTES)),
-    };
-    if let Err(error) = question.check_record() {
-        return Ok(json_error(StatusCode::BAD_REQUEST, error.to_string()));
-    }
-    Ok(
-        match run(permits, move || {
-            sizegate_policy::explain::diagnose(&error, &question)
-        })
-        .await?
-        {
-            Some(diagnosis) => Json(diagnosis).into_response(),
-            None => json_error(
-                StatusCode::UNPROCESSABLE_ENTITY,
-                sizegate_policy::explain::NOT_RECOGNISED.to_owned(),
-            ),
-        },
-    )
+    Params(query): Params<Query>,
+    body: Body,
+) -> Result<Result<Json<DiagnoseResponse>, Unanswered>, RenderError> {
+    run(permits, move || {
+        let DiagnoseRequest {
+            error,
+            mut question,
+        } = read(body, MAX_ERROR_BYTES)?;
+        question.producer = query.producer()?;
+        question.check_record()?;
+        let mut diagnosis = explain::diagnose(&error, &question).ok_or_else(|| Unanswered {
+            status: StatusCode::UNPROCESSABLE_ENTITY,
+            error: NOT_RECOGNISED.to_owned(),
+            field: Some("error".to_owned()),
+        })?;
+        let answer = diagnosis.follow_up(
+            &question,
+            |facts| Ok(explain::diagnose(&error, facts)),
+            |question| {
+                let answer = state.proxy.explain(question)?;
+                let passes = answer.passes;
+                Ok((answer, passes))
+            },
+        );
+        Ok(Json(DiagnoseResponse {
+            diagnosis,
+            answer_error: answer.as_ref().err().map(BadQuestion::to_string),
+            answer: answer.unwrap_or_default(),
+        }))
+    })
+    .await
 }

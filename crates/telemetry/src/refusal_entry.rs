@@ -210,6 +210,14 @@ fn serialize_arc<T: Serialize, S: Serializer>(
 }
 
 impl RefusalEntry {
+    /// Returns the client's id and its software, which is empty if the client reported none.
+    pub fn client(&self) -> (&str, &str) {
+        match self {
+            Self::Sizegate(refusal) => (&refusal.client_id, &refusal.software),
+            Self::Broker(refusal) => (&refusal.client_id, &refusal.software),
+        }
+    }
+
     pub(crate) fn topic(&self) -> &str {
         match self {
             Self::Sizegate(refusal) => &refusal.topic,

@@ -134,11 +134,19 @@ const TOPICS: Rows = Rows {
                     ("limit_bytes", Count),
                     ("source", Text),
                     ("name", OPTIONAL_TEXT),
+                    ("is_per_record", Added(&Flag)),
+                    ("is_offloaded_above", Added(&Flag)),
                 ],
             }),
         ),
         ("topic_config", LocalOnly),
         ("codecs", LocalOnly),
+        ("offload_above_bytes", LocalOnly),
+        ("side_topics", LocalOnly),
+        ("fallback_topic", LocalOnly),
+        ("side_topic_of", Added(&List(&DIVERTING_TOPICS))),
+        ("fallback_topic_of", LocalOnly),
+        ("diverted_records", Added(&Sum)),
         ("at_least_gates", Texts),
         ("unmeasured_records", Sum),
         ("is_exempt", Added(&Flag)),
@@ -184,6 +192,14 @@ const TOPICS: Rows = Rows {
             }),
         ),
     ],
+};
+
+const DIVERTING_TOPICS: Rows = Rows {
+    key: &["topic"],
+    newest: None,
+    attribute_by: None,
+    order: Unsorted,
+    fields: &[("topic", Text), ("diverted_records", Sum)],
 };
 
 const SIZES: Fields = &[
@@ -253,6 +269,7 @@ const REFUSALS: Rows = concatenated(
         ("records", OPTIONAL_COUNT),
         ("record", OPTIONAL_COUNT),
         ("record_key", OPTIONAL_TEXT),
+        ("client", OPTIONAL_TEXT),
     ],
 );
 

@@ -4,13 +4,11 @@ use std::io::Read as _;
 
 use serde_json::{Value, json};
 use sizegate_policy::Library;
-use sizegate_policy::explain::{
-    By, Diagnosis, Missing, NOT_RECOGNISED, Question, SizeBasis, client_name, diagnose,
-};
+use sizegate_policy::explain::{By, Diagnosis, NOT_RECOGNISED, Question, client_name, diagnose};
 use sizegate_protocol::text::paragraph;
 
+use super::ExplainArgs;
 use super::source::{self, Failure, Reply};
-use super::{ExplainArgs, producer};
 use crate::cli::{FAILED, FINDINGS};
 
 /// The most that `--error -` reads.
@@ -87,22 +85,22 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         || args.config.bootstrap_servers.is_some();
     let next_step = diagnosis.next_step(has_cluster);
     let reply = looked_up.and_then(|()| {
-        if !has_cluster || !diagnosis.is_answerable {
+        if !has_cluster {
             return Ok(None);
         }
-        let reply = ask(
-            args,
-            &diagnosis,
-            lacks_exact_size(&diagnosis).then_some(SizeBasis::LowerBound),
-        )?;
-        if given.has_sizes()
-            && reply.field("passes") == true
-            && let Some((own, refused)) = still_refused(args, &input, given, is_looked_up)?
-        {
-            diagnosis = own;
-            return Ok(Some(refused));
-        }
-        Ok(Some(reply))
+        let diagnose_with = |facts: &Question| {
+            let own = diagnose(&input, facts);
+            if is_looked_up && let Latest::Found(found) = latest_refusal(args, facts, own.as_ref())?
+            {
+                return Ok(Some(*found));
+            }
+            Ok(own)
+        };
+        diagnosis.follow_up(given, diagnose_with, |question| {
+            let reply = source::ask(args, question)?;
+            let passes = reply.field("passes").as_bool();
+            Ok((reply, passes))
+        })
     });
     let (text, mut json, code) = match reply {
         Ok(None) => (diagnosis.text(), json!({}), FINDINGS),
@@ -135,51 +133,6 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
     }
     let text = text + &note + &next_step;
     Ok(Reply { text, json, code })
-}
-
-fn lacks_exact_size(diagnosis: &Diagnosis) -> bool {
-    diagnosis.missing.contains(&Missing::ExactSize)
-}
-
-/// Returns the diagnosis and the answer for the sizes of the refusal itself, if sizegate or the broker still refuses those. A
-/// record fails with its batch, so its own size may not be the cause.
-fn still_refused(
-    args: &ExplainArgs,
-    text: &str,
-    given: &Question,
-    is_looked_up: bool,
-) -> Result<Option<(Diagnosis, Reply)>, Failure> {
-    let without_sizes = Question {
-        value_bytes: None,
-        key_bytes: None,
-        headers_bytes: None,
-        headers: None,
-        compressed_bytes: None,
-        records: None,
-        ..given.clone()
-    };
-    let mut own = diagnose(text, &without_sizes);
-    if is_looked_up
-        && let Latest::Found(found) = latest_refusal(args, &without_sizes, own.as_ref())?
-    {
-        own = Some(*found);
-    }
-    let Some(own) = own.filter(|own| own.is_answerable && own.refused_by != Some(By::Client))
-    else {
-        return Ok(None);
-    };
-    let reply = ask(args, &own, Some(SizeBasis::RefusedBatch))?;
-    Ok((reply.field("passes") == false).then_some((own, reply)))
-}
-
-fn ask(
-    args: &ExplainArgs,
-    diagnosis: &Diagnosis,
-    basis: Option<SizeBasis>,
-) -> Result<Reply, Failure> {
-    let mut question = diagnosis.question.clone();
-    (question.basis, question.producer) = (basis, producer(args, question.producer));
-    source::ask(args, &question)
 }
 
 /// The result of asking the proxy for a topic's latest refusal.
@@ -231,7 +184,7 @@ fn latest_refusal(
         let text = field("text")?;
         let mut found = diagnose(&text, &question).filter(|found| found.refused_by.is_some())?;
         // The user's sizes replace only a bound.
-        if lacks_exact_size(&found) && given.value_bytes.is_some() {
+        if found.lacks_exact_size() && given.value_bytes.is_some() {
             let sized = Question {
                 client: question.client,
                 client_id: question.client_id,

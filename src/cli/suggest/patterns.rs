@@ -11,7 +11,7 @@ use serde_json::Value;
 use sizegate_config::{TopicPattern, size_text};
 use sizegate_policy::findings::internal_topic_owner;
 use sizegate_protocol::text::{counted, first_chars};
-use sizegate_protocol::vocabulary::LIMITS;
+use sizegate_protocol::vocabulary::free_rule_names;
 
 use super::exposition::MeasuredTopic;
 use super::families::Memberships;
@@ -144,10 +144,8 @@ fn free_name(text: &str, taken: &mut BTreeSet<String>) -> Value {
     } else {
         first_chars(&stem, MAX_STEM_CHARS)
     };
-    let mut names =
-        std::iter::once(stem.to_owned()).chain((2_u64..).map(|n| format!("{stem}-{n}")));
-    let name = names
-        .find(|name| name != LIMITS && !taken.contains(name))
+    let name = free_rule_names(stem, |name| taken.contains(name))
+        .next()
         .unwrap_or_default();
     taken.insert(name.clone());
     name.into()

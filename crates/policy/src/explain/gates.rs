@@ -462,7 +462,7 @@ fn sequenced_reason(case: &Case<'_>) -> String {
     let producer = match case.question.producer.idempotent {
         Some(_) => "the producer is idempotent".to_owned(),
         None => format!(
-            "{} is idempotent by default (assumed; see --idempotent)",
+            "the producer is assumed to be idempotent, as {} is by default",
             case.question.library()
         ),
     };

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use sizegate_protocol::vocabulary::Codec;
 
-use super::{clients, record};
+use super::{clients, numbers, record};
 use crate::libraries::framework::Framework;
 use crate::libraries::library::Library;
 
@@ -14,24 +14,32 @@ pub struct Question {
     /// The topic.
     pub topic: String,
     /// The size of the value. Default: a null value.
+    #[serde(default, deserialize_with = "numbers::size")]
     pub value_bytes: Option<u64>,
     /// The size of the key. Default: a null key.
+    #[serde(default, deserialize_with = "numbers::size")]
     pub key_bytes: Option<u64>,
     /// The total size of all header names and values.
+    #[serde(default, deserialize_with = "numbers::size")]
     pub headers_bytes: Option<u64>,
     /// The number of headers. Default: one, if `headers_bytes` is positive.
+    #[serde(default, deserialize_with = "numbers::count")]
     pub headers: Option<u32>,
     /// The size of the compressed batch on the wire, including its 61-byte header. Default: not compressed.
+    #[serde(default, deserialize_with = "numbers::size")]
     pub compressed_bytes: Option<u64>,
     /// The producer's `max.request.size`, or the equivalent in another library. Default: the library's default.
+    #[serde(default, deserialize_with = "numbers::size")]
     pub max_request_size: Option<u64>,
     /// A Java producer's `buffer.memory`. Default: 33,554,432.
+    #[serde(default, deserialize_with = "numbers::size")]
     pub buffer_memory: Option<u64>,
     /// The client library or framework, one of [`client_names`]. Default: `java`.
     pub client: Option<String>,
     /// The producer's `client.id`, which is part of every request. Default: the library's default.
     pub client_id: Option<String>,
     /// The number of records of these sizes in the batch. Default: 1.
+    #[serde(default, deserialize_with = "numbers::count")]
     pub records: Option<u32>,
     /// The origin of the sizes, if the question follows from an error message.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,6 +88,17 @@ pub struct Producer {
 }
 
 impl Producer {
+    /// Returns this producer with the facts that the user has `given` in place of its own.
+    pub(super) fn overridden_by(self, given: &Self) -> Self {
+        Self {
+            compression: given.compression.clone().or(self.compression),
+            idempotent: given.idempotent.or(self.idempotent),
+            principal: given.principal.clone().or(self.principal),
+            software: given.software.clone().or(self.software),
+            ..self
+        }
+    }
+
     pub(super) fn codec(&self) -> Option<Codec> {
         self.compression.as_deref().and_then(Codec::from_label)
     }
@@ -94,15 +113,26 @@ pub enum BadQuestion {
     /// The named size exceeds what any record can have.
     #[error("{0} exceeds {max}, the maximum size of a record", max = i32::MAX)]
     TooLarge(&'static str),
-    /// The sizes are inconsistent: for example, a batch has at least one record and a 61-byte header.
-    #[error("{0}")]
-    Impossible(&'static str),
+    /// The named field breaks the stated rule: for example, a batch has at least one record and a 61-byte header.
+    #[error("{0} {1}")]
+    Impossible(&'static str, &'static str),
     /// The limits of this client library are not known.
     #[error("client {0} is unknown: expected one of {known}", known = client_names().join(", "))]
     UnknownClient(String),
     /// The cluster has no topic of this name.
     #[error("the cluster has no topic {0}")]
     UnknownTopic(String),
+}
+
+impl BadQuestion {
+    /// Returns the field of the question or of its producer that is at fault.
+    pub const fn field(&self) -> &'static str {
+        match self {
+            Self::NoTopic | Self::UnknownTopic(_) => "topic",
+            Self::TooLarge(field) | Self::Impossible(field, _) => field,
+            Self::UnknownClient(_) => "client",
+        }
+    }
 }
 
 /// Returns the name in [`client_names`] of the program or library that a client's id and software (`name/version`) show.
@@ -198,18 +228,20 @@ impl Question {
         }
         if self.headers == Some(0) && self.headers_bytes.is_some_and(|bytes| bytes > 0) {
             return Err(BadQuestion::Impossible(
-                "headers must be at least 1 if headers_bytes is greater than 0",
+                "headers",
+                "must be at least 1 if headers_bytes is greater than 0",
             ));
         }
         if self.records == Some(0) {
-            return Err(BadQuestion::Impossible("records must be at least 1"));
+            return Err(BadQuestion::Impossible("records", "must be at least 1"));
         }
         if self
             .compressed_bytes
             .is_some_and(|bytes| bytes < record::BATCH_HEADER_BYTES)
         {
             return Err(BadQuestion::Impossible(
-                "compressed_bytes must be at least 61: it is the size of the whole batch on the wire, including the \
+                "compressed_bytes",
+                "must be at least 61: it is the size of the whole batch on the wire, including the \
                  batch header",
             ));
         }

@@ -55,6 +55,8 @@ fn outcome(case: &Case<'_>, prediction: &Prediction) -> String {
         1 => "the record".to_owned(),
         records => format!("the batch of {}", counted(records.into(), "record")),
     };
+    // A refusal and a diversion state the measured size. Any other verdict must show how the given sizes were read.
+    let sized = format!("{what}{}", given_sizes(prediction));
     let mut text = if let Some(first) = prediction.refusal() {
         refusal(case, prediction, first, &what)
     } else if let Some(row) = prediction.with(CheckOutcome::Diverts).next() {
@@ -68,15 +70,15 @@ fn outcome(case: &Case<'_>, prediction: &Prediction) -> String {
         .with(CheckOutcome::MayRefuse)
         .any(|row| row.check.by != Party::Consumer)
     {
-        format!("The sizes alone do not decide whether {topic} accepts {what}.")
+        format!("The sizes alone do not decide whether {topic} accepts {sized}.")
     } else if !case.facts.unseen.is_empty() || prediction.has(CheckOutcome::Unknown) {
-        format!("No known limit refuses {what}, but some limits of {topic} were not read.")
+        format!("No known limit refuses {sized}, but some limits of {topic} were not read.")
     } else if prediction.has(CheckOutcome::MayRefuse) {
-        format!("{topic} accepts {what}, but not every consumer can read it.")
+        format!("{topic} accepts {sized}, but not every consumer can read it.")
     } else if prediction.has(CheckOutcome::Observes) || prediction.forwarded != Some(*record) {
-        format!("{topic} accepts {what}.")
+        format!("{topic} accepts {sized}.")
     } else {
-        format!("No limit is exceeded: {topic} accepts {what}.")
+        format!("No limit is exceeded: {topic} accepts {sized}.")
     };
     let is_refused = prediction.refusal().is_some();
     if prediction.offloaded.is_some() && !is_refused {
@@ -94,6 +96,27 @@ fn outcome(case: &Case<'_>, prediction: &Prediction) -> String {
         text.push_str(" This answer rests on a guessed compressed size.");
     }
     text
+}
+
+/// Lists the sizes of a record's parts in parentheses.
+fn given_sizes(prediction: &Prediction) -> String {
+    let record = &prediction.record;
+    let parts = [
+        ("value", record.value_bytes),
+        ("key", record.key_bytes),
+        (
+            "headers",
+            Some(record.headers_bytes).filter(|bytes| *bytes > 0),
+        ),
+    ];
+    let parts = parts
+        .into_iter()
+        .filter_map(|(part, bytes)| Some(format!("{part} {}", counted(bytes?, "byte"))));
+    let each = if record.records > 1 { "each with " } else { "" };
+    parts
+        .filter(|_| !prediction.is_of_small_records)
+        .reduce(|parts, part| format!("{parts}, {part}"))
+        .map_or_else(String::new, |parts| format!(" ({each}{parts})"))
 }
 
 fn excess(check: &Check) -> String {

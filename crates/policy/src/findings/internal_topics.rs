@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sizegate_config::{Config, Lifetime, Mode, Rule};
-use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Limit};
+use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Limit, free_rule_names};
 use sizegate_ticket::StoreKind;
 
 use super::{
@@ -62,7 +62,9 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 .push((topic, over));
         }
     }
-    let mut free_names = free_rule_names(comparison.config);
+    let mut free_names = free_rule_names("internal", |name| {
+        comparison.config.rules.iter().any(|rule| rule.name == name)
+    });
     for ((rule_name, owner), limited) in limited {
         let origin = rule_name.map_or_else(|| LIMITS.to_owned(), |name| format!("rule {name}"));
         let mut values = vec![ComparedValue::new(
@@ -189,13 +191,6 @@ fn lifted(gates: &BTreeSet<Gate>) -> Vec<String> {
     inside
         .map(|gate| format!("{}: none", gate.limit_key()))
         .collect()
-}
-
-/// Returns names for new rules that no rule has yet.
-fn free_rule_names(config: &Config) -> impl Iterator<Item = String> {
-    let names =
-        std::iter::once("internal".to_owned()).chain((2_u64..).map(|n| format!("internal-{n}")));
-    names.filter(|name| config.rules.iter().all(|rule| rule.name != *name))
 }
 
 /// Proposes a first rule that exempts these topics. Its `none` values also override the defaults in `limits`.

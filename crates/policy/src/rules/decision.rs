@@ -4,7 +4,7 @@
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, RecordSizes};
 use sizegate_protocol::inspect::{RecordSummary, ratio_bytes, safe_alone_bytes};
-use sizegate_protocol::vocabulary::{Action, Codec, Gate, Limit, LimitSource, Size};
+use sizegate_protocol::vocabulary::{Action, Codec, Gate, Limit, Size};
 use sizegate_ticket::OffloadLimits;
 
 use crate::rules::{LearnedBatchLimit, TopicPolicy};
@@ -43,7 +43,7 @@ impl TopicPolicy {
         let alone = Size::Exact(sizes.record_bytes.saturating_add(BATCH_HEADER_BYTES as u64));
         limits.into_iter().filter_map(move |limit| {
             let mut limit = limit.clone();
-            let is_per_record = limit.source == LimitSource::Family;
+            let is_per_record = limit.is_batch_limit_per_record();
             let (size, record) = match limit.gate {
                 Gate::Batch if !is_per_record || facts.records == 1 => {
                     (Size::Exact(facts.wire_bytes), None)

@@ -42,6 +42,16 @@ pub struct Limit {
     pub member_limit: Option<MemberLimit>,
 }
 
+impl Limit {
+    /// Returns whether this limit on batches applies to each record instead, because a dead letter is one record.
+    pub const fn is_batch_limit_per_record(&self) -> bool {
+        matches!(
+            (self.source, self.gate),
+            (LimitSource::Family, Gate::Batch | Gate::Uncompressed)
+        )
+    }
+}
+
 /// The origin of a family member's limit, other than its broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberLimit {
@@ -56,3 +66,14 @@ pub const OFFLOAD_MAX_BYTES: &str = "offload.max_bytes";
 
 /// The name that takes the place of a rule name for limits from the `limits` section.
 pub const LIMITS: &str = "limits";
+
+/// Returns the names for new rules that are neither reserved nor taken: `stem`, `stem-2`, `stem-3` and so on.
+pub fn free_rule_names(
+    stem: &str,
+    is_taken: impl Fn(&str) -> bool,
+) -> impl Iterator<Item = String> {
+    let numbered = (2_u64..).map(move |n| format!("{stem}-{n}"));
+    std::iter::once(stem.to_owned())
+        .chain(numbered)
+        .filter(move |name| name != LIMITS && !is_taken(name))
+}

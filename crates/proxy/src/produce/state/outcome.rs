@@ -261,11 +261,9 @@ impl Measured {
         let is_full =
             move |limit_bytes| is_full_batch(&self.header, uncompressed_bytes, limit_bytes);
         let counts = move |gate: &Gate| match gate {
-            // A larger value would be offloaded.
-            Gate::Record | Gate::Value | Gate::Estimate => policy.offload.is_none(),
             Gate::Uncompressed => !policy.inside.uncompressed_bytes.is_some_and(is_full),
             Gate::Ratio => !is_full(RATIO_THRESHOLD_BYTES),
-            _ => true,
+            gate => !policy.offloads_above(*gate),
         };
         self.is_near
             .then_some(Gate::Batch)

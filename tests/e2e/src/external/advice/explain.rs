@@ -151,6 +151,32 @@ fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
     );
     assert_eq!(printed.json()["verdict"], found["verdict"]);
 
+    // The API and the command read a size with the same result.
+    for size in [
+        "64KiB", "70,000", "1.5 MiB", "0", "200.000", "1m", "1,5", "-1", "many",
+    ] {
+        let printed = run(
+            kafka,
+            &topic.name,
+            &["--output=json".to_owned(), format!("--value-bytes={size}")],
+        );
+        let (status, body) = ask(&json!({"topic": topic.name, "value_bytes": size}).to_string());
+        let found: Value = serde_json::from_str(&body).unwrap();
+        if printed.code == 64 {
+            assert_eq!(
+                (status, &found["field"]),
+                (400, &json!("value_bytes")),
+                "{size}"
+            );
+        } else {
+            assert_eq!(
+                (status, &found["record"]),
+                (200, &printed.json()["record"]),
+                "{size}"
+            );
+        }
+    }
+
     for (body, status, words) in [
         ("", 400, "EOF"),
         ("{", 400, "EOF"),
@@ -184,7 +210,7 @@ fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
     assert_eq!(status, 404, "{body}");
     assert_eq!(
         serde_json::from_str::<Value>(&body).unwrap(),
-        json!({"error": "the cluster has no topic no-such-topic"})
+        json!({"error": "the cluster has no topic no-such-topic", "field": "topic"})
     );
 }
 

@@ -76,6 +76,15 @@ fn a_lower_bound_keeps_the_verdict_of_each_action_and_never_passes() {
         );
         assert_eq!(answered["passes"], Value::Null);
     }
+
+    // An error without sizes leaves open whether the record failed with its batch.
+    let sized = [&*topic.name, "--client=librdkafka", "--value-bytes=1000"];
+    let answered = answer(&proxy, "Broker: Message size too large", &sized);
+    let verdict = answered["verdict"].as_str().unwrap();
+    assert!(
+        verdict.starts_with("A record also fails with a refused batch"),
+        "{verdict}"
+    );
 }
 
 #[test]

@@ -155,7 +155,7 @@ fn a_batch_too_large_for_the_dead_letter_topic_is_refused_at_the_main_topic() {
         let topics = sizegate.json(&format!("/api/v1/topics?topic={}", main.name));
         assert_eq!(
             topics["topics"][0]["limits"],
-            json!([{"gate": "batch", "limit_bytes": limit, "source": "family", "name": dlt.name},
+            json!([{"gate": "batch", "limit_bytes": limit, "source": "family", "name": dlt.name, "is_per_record": true},
                    {"gate": "estimate", "limit_bytes": 983_040, "source": "family", "name": dlt.name}])
         );
         let line = sizegate.log_line(&["may be too large for this family member", &main.name]);

@@ -278,7 +278,7 @@ fn observe_mode_and_explain_predict_the_diversion() {
     );
     let text = explained("java");
     assert!(
-        text.contains("It is not diverted, because java is idempotent by default"),
+        text.contains("It is not diverted, because the producer is assumed to be idempotent, as java is by default"),
         "{text}"
     );
     let text = run(&["scan", &main.name]);
