@@ -61,7 +61,7 @@ lint_types() (
     if [ -f "$file" ]; then { echo '// @ts-nocheck' && cat "$file"; } >"$copy/$file"; fi
   done
   cd "$copy"
-  "$modules/.bin/tsc" --noEmit --allowJs --checkJs --strict --target es2023 --module preserve --lib es2023,dom "$@"
+  "$modules/.bin/tsc" --noEmit --allowJs --checkJs --strict --target es2024 --module preserve --lib es2024,dom "$@"
 )
 
 # go vet works on whole packages, so findings in a package's exempt files are dropped.

@@ -8,6 +8,7 @@
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use sizegate_policy::explain::client_names;
 use sizegate_proxy::Readiness;
 
 use crate::version::VERSION;
@@ -19,39 +20,46 @@ pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-sr
      require-trusted-types-for 'script'; trusted-types 'none'";
 
 const TEMPLATE: &str = include_str!("page/page.html");
-const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// The static files: name, media type and content.
-const FILES: [(&str, &str, &str); 25] = [
-    ("ask.js", SCRIPT, include_str!("page/ask.js")),
-    ("bars.js", SCRIPT, include_str!("page/bars.js")),
-    ("chart.js", SCRIPT, include_str!("page/chart.js")),
-    ("claims.js", SCRIPT, include_str!("page/claims.js")),
-    ("clients.js", SCRIPT, include_str!("page/clients.js")),
-    ("consumers.js", SCRIPT, include_str!("page/consumers.js")),
-    ("copy.js", SCRIPT, include_str!("page/copy.js")),
-    ("dom.js", SCRIPT, include_str!("page/dom.js")),
-    ("explain.js", SCRIPT, include_str!("page/explain.js")),
-    ("families.js", SCRIPT, include_str!("page/families.js")),
-    ("harm.js", SCRIPT, include_str!("page/harm.js")),
-    ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
-    ("lingering.js", SCRIPT, include_str!("page/lingering.js")),
-    ("main.js", SCRIPT, include_str!("page/main.js")),
-    (
-        "page.css",
-        "text/css; charset=utf-8",
-        include_str!("page/page.css"),
-    ),
-    ("recent.js", SCRIPT, include_str!("page/recent.js")),
-    ("refusal.js", SCRIPT, include_str!("page/refusal.js")),
-    ("refusals.js", SCRIPT, include_str!("page/refusals.js")),
-    ("replicas.js", SCRIPT, include_str!("page/replicas.js")),
-    ("sampling.js", SCRIPT, include_str!("page/sampling.js")),
-    ("senders.js", SCRIPT, include_str!("page/senders.js")),
-    ("state.js", SCRIPT, include_str!("page/state.js")),
-    ("topic.js", SCRIPT, include_str!("page/topic.js")),
-    ("topics.js", SCRIPT, include_str!("page/topics.js")),
-    ("words.js", SCRIPT, include_str!("page/words.js")),
+/// Pairs each name with the content of that file in `page/`.
+macro_rules! files {
+    ($($name:literal),+ $(,)?) => { &[$(($name, include_str!(concat!("page/", $name)))),+] };
+}
+
+/// The static files: name and content.
+const FILES: &[(&str, &str)] = files![
+    "address.js",
+    "answer.js",
+    "ask.js",
+    "bars.js",
+    "chart.js",
+    "claims.js",
+    "clients.js",
+    "consumers.js",
+    "copy.js",
+    "counterparts.js",
+    "dom.js",
+    "explain.js",
+    "families.js",
+    "fields.js",
+    "harm.js",
+    "icon.svg",
+    "lingering.js",
+    "main.js",
+    "morph.js",
+    "page.css",
+    "question.js",
+    "recent.js",
+    "refusal.js",
+    "refusals.js",
+    "replicas.js",
+    "sampling.js",
+    "senders.js",
+    "stale.js",
+    "state.js",
+    "topic.js",
+    "topics.js",
+    "words.js",
 ];
 
 /// The endpoints that the page lists: path and description.
@@ -118,6 +126,7 @@ pub(super) fn index(readiness: &Readiness) -> String {
     TEMPLATE
         .replace("{{version}}", VERSION)
         .replace("{{paths}}", &paths)
+        .replace("{{clients}}", &client_names().join(" "))
         .replace("{{readiness}}", &readiness_html(readiness))
 }
 
@@ -135,10 +144,13 @@ fn readiness_html(readiness: &Readiness) -> String {
 
 /// Serves a static file.
 pub(super) async fn file(Path(name): Path<String>) -> Response {
-    match FILES.iter().find(|(known, ..)| *known == name) {
-        Some((_, media_type, content)) => {
-            ([(header::CONTENT_TYPE, *media_type)], *content).into_response()
-        }
+    let media_type = match name.rsplit('.').next() {
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    match FILES.iter().find(|(known, _)| *known == name) {
+        Some((_, content)) => ([(header::CONTENT_TYPE, media_type)], *content).into_response(),
         None => (StatusCode::NOT_FOUND, "file not found\n").into_response(),
     }
 }
@@ -196,7 +208,7 @@ mod tests {
 
     #[test]
     fn static_files_contain_no_html_injection_sinks_or_external_urls() {
-        for (name, _, content) in FILES {
+        for (name, content) in FILES {
             for word in [
                 "innerHTML",
                 "outerHTML",
@@ -218,7 +230,7 @@ mod tests {
 
     #[test]
     fn every_file_that_is_imported_is_served() {
-        for (name, _, content) in FILES {
+        for (name, content) in FILES {
             for import in content.split(" from \"./").skip(1) {
                 let import = import.split('"').next().unwrap_or_default();
                 assert!(

@@ -40,7 +40,7 @@ await run({
     await filter.focus();
     // Not by the clock, as this machine may be busy: however many topics there are, a keystroke makes a page of rows.
     const made = await page.evaluate(async () => {
-      const field = document.getElementById("filter");
+      const field = document.getElementById("q");
       let nodes = 0;
       const count = (node) => 1 + [...node.childNodes].reduce((sum, child) => sum + count(child), 0);
       const watch = new MutationObserver((changes) => {
@@ -51,7 +51,7 @@ await run({
       for (const text of ["t", "to", "top", "topic-09", "topic-0999", ""]) {
         nodes = 0;
         field.value = text;
-        field.dispatchEvent(new Event("input"));
+        field.dispatchEvent(new Event("input", { bubbles: true }));
         await new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)));
         most.push(nodes);
       }

@@ -38,7 +38,7 @@ await run({
     assert.equal(told.length, Math.min(5, groups.length) + (groups.length > 5 ? 1 : 0), told.join("\n"));
     const [most] = groups.filter((group) => group.topic === topic && group.client_id === "library-import");
     const line = told.find((line) => line.startsWith(`${topic}:`) && line.includes(`at the ${most.gate} gate`) && line.includes("client library-import"));
-    assert.match(line, new RegExp(`: ${most.last_ten_minutes} batches refused in the last 10 minutes .*${most.last_hour} in the last hour, first at \\d\\d:\\d\\d:\\d\\d \\S+, latest .*ago`));
+    assert.match(line, new RegExp(`: ${most.last_ten_minutes} batches refused in the last 10 minutes .*${most.last_hour} in the last hour, first at \\d\\d:\\d\\d:\\d\\d \\S+ Latest refusal, .*ago`));
     assert.ok(told.some((line) => line.includes("forwarded over a limit")), "what is only observed says so");
     await lines.filter({ hasText: "library-import" }).first().getByRole("link").last().click();
     await page.getByRole("heading", { level: 1, name: `Refusal ${most.last_id}` }).waitFor();
@@ -158,11 +158,11 @@ await run({
     await page.getByText(/^\d+ of \d+ refusals, newest first$/).waitFor();
     const gates = await page.locator("article .chip").allInnerTexts();
     assert.deepEqual([...new Set(gates)], ["batch"]);
-    await page.getByLabel("Filter by topic, client, library or refusal ID").fill(newest.id);
+    await page.getByLabel("Filter by topic, partition, client, library or refusal ID").fill(newest.id);
     await page.getByLabel("Gate", { exact: true }).selectOption("");
     await page.getByText(/^1 of/).waitFor();
     const recent = page.getByRole("table", { name: "Refusals in the last hour" });
-    await page.getByLabel("Filter by topic, client, library or refusal ID").fill("library-import");
+    await page.getByLabel("Filter by topic, partition, client, library or refusal ID").fill("library-import");
     await page.getByText(/ of \d+ refusals/).waitFor();
     for (const row of (await recent.getByRole("row").allInnerTexts()).slice(1)) assert.match(row, /library-import/);
     assert.ok(await recent.getByRole("row").count() > 1);
@@ -227,7 +227,7 @@ await run({
   },
 
   "explain says who would refuse: the client, sizegate, or nobody": async (open) => {
-    const page = await open({ hash: `#/topics/${topic}` });
+    const page = await open({ hash: `#/topics/${topic}`, mayFail: true });
     await page.getByRole("link", { name: "Check a record size" }).click();
     const outcome = page.locator(".outcome");
     assert.equal(await page.getByLabel("Topic", { exact: true }).inputValue(), topic);
@@ -243,6 +243,7 @@ await run({
     await outcome.getByText(/No limit is exceeded/).waitFor();
     await page.getByLabel("Value", { exact: true }).fill("many");
     await page.getByRole("button", { name: "Explain" }).click();
+    await page.getByRole("alert").waitFor();
     assert.equal(await page.getByLabel("Value", { exact: true }).getAttribute("aria-invalid"), "true");
     assert.equal(await page.evaluate(() => document.activeElement.id), "value_bytes");
     // A topic that offloads: the same record as a ticket.
@@ -263,7 +264,7 @@ await run({
     await page.keyboard.press("Enter");
     assert.equal(await page.evaluate(() => document.activeElement.id), "view");
     await page.keyboard.press("Tab");
-    assert.equal(await page.evaluate(() => document.activeElement.id), "filter");
+    assert.equal(await page.evaluate(() => document.activeElement.id), "q");
     await page.keyboard.type(topic);
     await page.keyboard.press("Tab");
     await page.keyboard.press("Tab");
@@ -296,13 +297,12 @@ await run({
     await filter.pressSequentially(topic.slice(0, 4));
     const before = await page.locator("#updated").innerText();
     await page.getByRole("button", { name: "Pause updates" }).click();
-    assert.equal(await page.getByRole("button", { name: "Pause updates" }).getAttribute("aria-pressed"), "true");
     await page.waitForTimeout(1100);
-    await page.getByRole("button", { name: "Pause updates" }).click();
+    await page.getByRole("button", { name: "Resume updates" }).click();
     await filter.focus();
     await page.waitForFunction((text) => document.getElementById("updated").textContent !== text, before);
     assert.equal(await filter.inputValue(), topic.slice(0, 4));
-    assert.equal(await page.evaluate(() => document.activeElement.id), "filter");
+    assert.equal(await page.evaluate(() => document.activeElement.id), "q");
   },
 
   "on a phone, each tab starts on the first screen, and the alerts are one tap away": async (open) => {
@@ -453,14 +453,14 @@ await run({
     const page = await open({ mayFail: true });
     await page.context().route("**/api/**", (route) => route.abort());
     await page.getByRole("button", { name: "Pause updates" }).click();
-    await page.getByRole("button", { name: "Pause updates" }).click();
-    await page.getByText("sizegate is not responding.").waitFor();
-    assert.match(await page.locator("#summary").innerText(), /^No response/);
+    await page.getByRole("button", { name: "Resume updates" }).click();
+    await page.getByText("sizegate cannot be reached").waitFor();
+    assert.equal(await page.locator("#summary").innerText(), "Status unknown");
     assert.equal(await page.locator("#updated").innerText(), "Out of date");
     await row(page, topic).waitFor();
     await page.context().unroute("**/api/**");
     await page.getByRole("button", { name: "Pause updates" }).click();
-    await page.getByRole("button", { name: "Pause updates" }).click();
+    await page.getByRole("button", { name: "Resume updates" }).click();
     await page.getByText(/^Ready/).waitFor();
   },
 

@@ -21,7 +21,8 @@ await run({
     const page = await open({ hash: `#/explain?topic=${topic}`, width: 1366, height: 1240 });
     await page.getByLabel("Value", { exact: true }).fill("70000");
     await page.getByRole("button", { name: "Explain" }).click();
-    await page.locator(".outcome").waitFor();
+    await page.locator(".result:focus").waitFor();
+    await page.evaluate(() => scrollTo(0, 0));
     await shot(page, "page-explain");
   },
   "a phone, dark": async (open) => {

@@ -1,7 +1,9 @@
 // The page of one of two sizegates that are shown together, and after the other one was killed. Phase `token`: both
 // require the admin token. Phase `fallback`: one sizegate, whose fallback topic `topic` is missing.
 //
-// url= topic= phase= gone= token=
+// url= topic= phase= gone= id= token= file=
+
+import { writeFileSync } from "node:fs";
 
 import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, go, run, settled } from "./driver.mjs";
 
@@ -14,11 +16,8 @@ const withToken = {
   "the token as the password opens the page, its peers and its form": async (open) => {
     const page = await open({ token, mayFail: true });
     assert.match(await text(page.locator("#summary")), /^Ready.*2 of 2 replicas/);
-    const explained = await page.evaluate(async () => {
-      const { ask } = await import("/page/ask.js");
-      return ask.post("/api/v1/explain", {}).catch((error) => error.message);
-    });
-    assert.match(explained, /topic/);
+    await go(page, "#/explain?topic=no-such-topic");
+    await page.getByText("The cluster has no topic no-such-topic.").waitFor();
   },
 
   "a wrong password shows only why it is wrong": async (open) => {
@@ -31,6 +30,22 @@ const withToken = {
     await page.goto(OPTIONS.url.replace("://", `://anyone:${encodeURIComponent(token)}@`));
     await settled(page);
     assert.match(await text(page.locator("#summary")), /^Ready/);
+    await go(page, "#/explain");
+    await page.getByLabel("Topic", { exact: true }).fill("no-such-topic");
+    await page.getByRole("button", { name: "Explain" }).click();
+    await page.getByText("The cluster has no topic no-such-topic.").waitFor();
+  },
+
+  "an open page keeps its data and names the token once that has been replaced": async (open) => {
+    const page = await open({ token, mayFail: true });
+    writeFileSync(OPTIONS.file, [...token].reverse().join(""));
+    try {
+      assert.match(await text(page.locator("#stale p").filter({ hasText: "all data" })), /^Out of date: all data\..*the token does not match/);
+      assert.equal(await text(page.locator("#summary")), "Status unknown");
+      assert.match(await text(page.locator(".region")), /^[\d,]+ topics?/);
+    } finally {
+      writeFileSync(OPTIONS.file, token);
+    }
   },
 };
 
@@ -89,5 +104,11 @@ await run(phase === "fallback" ? withoutFallback : phase === "token" ? withToken
     await go(page, "#/replicas");
     const row = page.getByRole("table", { name: "Replicas" }).getByRole("row").filter({ hasText: gone });
     assert.match(await text(row), /not responding/);
+  },
+
+  "a link to one of its refusals says where that may be": async (open) => {
+    const page = await open({ hash: `#/refusal/${OPTIONS.id}` });
+    assert.equal(await text(page.locator(".region")),
+      `This refusal may be on a replica that is not responding: ${gone}. The other replicas do not have it. Search the log for id=${OPTIONS.id}.`);
   },
 });

@@ -1,68 +1,64 @@
-// Questions to the server this page came from.
+// Requests to the server that this page came from.
 
-const PATIENCE_MS = 15_000;
+const TIMEOUT_S = 15;
 
-/** The path is not there: a sizegate without that part. */
-export class Missing extends Error {}
-
-async function json(path, options) {
-  // Not relative to the page: its address may contain the admin token, and fetch() rejects such URLs.
-  const response = await fetch(new URL(path, location.origin), { signal: AbortSignal.timeout(PATIENCE_MS), cache: "no-store", ...options });
-  if (response.status === 404) throw new Missing(path);
-  const text = await response.text();
-  if (!response.ok) throw new Error(sentence(text) ?? `${path} returned HTTP ${response.status}`);
-  return JSON.parse(text);
-}
-
-function sentence(text) {
-  try {
-    return JSON.parse(text).error ?? null;
-  } catch {
-    return text.trim() || null;
+/** A request that failed. Its message can be shown to the reader. */
+export class Failure extends Error {
+  /**
+   * @param {string} message
+   * @param {string} [field] The field of the request that the server blames.
+   */
+  constructor(message, field) {
+    super(message);
+    this.field = field;
   }
 }
 
-/** Of all replicas together, where there are any (`admin.peers`): the server asks them. */
-const ofAll = (path) => `${path}${path.includes("?") ? "&" : "?"}peers=1`;
+/**
+ * @param {string} path
+ * @param {RequestInit} [options]
+ * @returns {Promise<any>} The response's JSON, or a `Failure`.
+ */
+async function request(path, options) {
+  const signal = AbortSignal.timeout(TIMEOUT_S * 1000);
+  // Not relative to the page: its address may contain the admin token, and fetch() rejects such URLs.
+  const response = await fetch(new URL(path, location.origin), { signal, cache: "no-store", ...options }).catch(() => null);
+  const json = await response?.json().catch(() => null);
+  if (response?.ok && json) return json;
+  if (json?.error) return new Failure(json.error, json.field);
+  if (signal.aborted) return new Failure(`sizegate did not answer within ${TIMEOUT_S} seconds`);
+  if (!response) return new Failure("sizegate cannot be reached; check your network connection");
+  return new Failure(`the server sent an unexpected response (HTTP ${response.status})`);
+}
 
-/** The response, or the error: a view decides what it can show without. */
-const attempt = (path) => json(ofAll(path)).catch((error) => error);
+/**
+ * Reads a route below `/api/v1/`, for all replicas together.
+ * @param {string} route
+ * @returns {Promise<any>} The response's JSON, or a `Failure`.
+ */
+export const get = (route) => request(`/api/v1/${route}${route.includes("?") ? "&" : "?"}peers=1`);
 
-const usable = (response) => (response instanceof Error ? null : response);
+/**
+ * @param {string} route
+ * @param {unknown} body
+ * @returns {Promise<any>} The response's JSON, or a `Failure`.
+ */
+export const post = (route, body) =>
+  request(`/api/v1/${route}`, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
 
-/** The refusals that the alerts on display refer to, by id. A refusal never changes, so each is fetched once. */
+/**
+ * The refusals that are on display, by id. A refusal never changes, so each is fetched once.
+ * @type {Map<string, { id: string }>}
+ */
 let refusalsById = new Map();
 
-export const ask = {
-  path: attempt,
-
-  /** Returns the refusals with these ids, by id, except for those that the server no longer retains. */
-  async refusals(ids) {
-    const load = async (id) => refusalsById.get(id) ?? usable(await attempt(`/api/v1/refusals?id=${encodeURIComponent(id)}`))?.refusals[0];
-    const found = await Promise.all(ids.map(load));
-    refusalsById = new Map(found.filter(Boolean).map((refusal) => [refusal.id, refusal]));
-    return refusalsById;
-  },
-
-  post: (path, body) => json(path, {
-    method: "POST",
-    headers: { "Content-Type": "application/json" },
-    body: JSON.stringify(body),
-  }),
-
-  /** What stands above every view. */
-  async state() {
-    const [status, families, lingering, fetched, recent, claims] = await Promise.all(
-      ["status", "families", "lingering", "fetch", "refusals/recent", "claims"].map((path) => attempt(`/api/v1/${path}`)),
-    );
-    return {
-      status: usable(status),
-      families: usable(families),
-      lingering: { ...usable(lingering), ...usable(fetched) },
-      recent: usable(recent)?.groups ?? [],
-      claims: usable(claims),
-      failed: status instanceof Error ? status : null,
-      badges: {},
-    };
-  },
-};
+/**
+ * Returns the refusals with these ids, by id, except for those that cannot be loaded.
+ * @param {string[]} ids
+ * @returns {Promise<Map<string, { id: string }>>}
+ */
+export async function getRefusals(ids) {
+  const found = await Promise.all(ids.map(async (id) => refusalsById.get(id) ?? (await get(`refusals?id=${encodeURIComponent(id)}`)).refusals?.[0]));
+  refusalsById = new Map(found.filter(Boolean).map((refusal) => [refusal.id, refusal]));
+  return refusalsById;
+}

@@ -2,17 +2,14 @@
 
 import { el } from "./dom.js";
 import { isLowerBound } from "./sampling.js";
-import { GATES, isPerRecord, limitText, measured, number, scopeText, sourceWord } from "./words.js";
+import { GATES, limitText, measured, number, scopeText, sourceWord } from "./words.js";
 
 /** Returns the gate whose largest size is compared with a limit. A compressed record counts as no more than its batch. */
 function comparedGate({ largest }, limit) {
-  if (!isPerRecord(limit)) return limit.gate;
+  if (!limit.is_per_record) return limit.gate;
   const [total, record] = [measured(largest, limit.gate), measured(largest, "record")];
   return total !== null && total < record ? limit.gate : "record";
 }
-
-/** The gates at which an offloading rule offloads a larger value, so that no size is near their limit. */
-const OFFLOADED_GATES = ["record", "value", "estimate"];
 
 /** Each limit of a topic with what was measured at its gate. */
 export function gates(topic, nearShare) {
@@ -22,8 +19,7 @@ export function gates(topic, nearShare) {
     const largest = measured(topic.largest, compared);
     const share = largest === null || limit.gate === "ratio" ? null : largest / limit.limit_bytes;
     const isOver = (counts?.violations ?? 0) > 0;
-    const isOffloaded = topic.action === "offload" && OFFLOADED_GATES.includes(limit.gate);
-    const isNear = (counts?.near_limit ?? 0) > 0 || (!isOffloaded && (share ?? 0) > nearShare);
+    const isNear = (counts?.near_limit ?? 0) > 0 || (!limit.is_offloaded_above && (share ?? 0) > nearShare);
     return {
       ...limit,
       largest,
@@ -62,7 +58,7 @@ export function gateLine(gate, nearShare) {
     bar(gate, nearShare),
     el("span", { class: "share" }, words,
       el("span", { class: "quiet" }, ` · ${scopeText(gate)}${sourceWord(gate)}`),
-      gate.over ? el("span", { class: "overtext" }, ` · ${number(gate.over)} over limit`) : null));
+      gate.over ? [" ", el("span", { class: "overtext unbroken" }, `· ${number(gate.over)} over limit`)] : null));
 }
 
 /** The words for "largest that passed" in a table. */
@@ -71,3 +67,11 @@ export const largestText = (gate) =>
 
 export const countText = (gate) =>
   [gate.near ? `${number(gate.near)}\u00a0near` : null, gate.over ? `${number(gate.over)}\u00a0over` : null].filter(Boolean).join(", ") || "none";
+
+/**
+ * Returns a topic's largest forwarded record, in the form that `largestText` takes.
+ * @param {object} topic
+ * @returns {{ largest: number | null, isLowerBound: boolean, countsTickets: boolean }}
+ */
+export const largestRecord = (topic) =>
+  ({ largest: measured(topic.largest, "record"), isLowerBound: isLowerBound(topic, "record"), countsTickets: topic.batches?.offloaded > 0 });

@@ -5,7 +5,7 @@
 
 import { el } from "./dom.js";
 import { isLowerBound, isSampled } from "./sampling.js";
-import { isPerRecord, measured, number, scopeText, size, sourceText } from "./words.js";
+import { measured, number, scopeText, size, sourceText } from "./words.js";
 
 export const MEASURES = {
   batch: "Batches (wire size)",
@@ -103,7 +103,7 @@ function drawing(buckets, limits, largest, width) {
       el("rect", { class: kind, x: (from + 1.5).toFixed(1), y: (floor - base - height).toFixed(1), width: Math.max(1, to - from - 3).toFixed(1), height: height.toFixed(1), rx: 2 });
     const label = (kind, n, base) =>
       el("text", { class: kind, x: ((from + to) / 2).toFixed(1), y: (floor - base - 5).toFixed(1), "text-anchor": "middle" }, short(n));
-    const isOver = limits.some((limit) => !isPerRecord(limit) && bucket.from >= limit.limit_bytes);
+    const isOver = limits.some((limit) => !limit.is_per_record && bucket.from >= limit.limit_bytes);
     const hasLabel = bucket.count > 0 && (to - from > 26 || width > 600);
     return el("g", {},
       column(isOver ? "column over" : "column", 0, forwarded),

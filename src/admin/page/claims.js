@@ -1,13 +1,13 @@
 // The claim check: what went to the object store and came back, what is lost or waits, how the store fares.
 
 import { el, link, table } from "./dom.js";
-import { copyButton } from "./copy.js";
+import { copyable } from "./copy.js";
 import { whose } from "./replicas.js";
 import { ago, count, number, size } from "./words.js";
 
 export const label = "Claim check";
 export const title = () => "Claim check";
-export const asks = () => ({ claims: "/api/v1/claims" });
+export const asks = () => ({ claims: "claims" });
 
 /** Somebody uses it. */
 export const areThere = ({ claims }) => Boolean(claims && (claims.topics.length || claims.store.length));
@@ -121,8 +121,6 @@ function fallback(claims, command) {
   }));
   return [["Topic", "Records by cause", { label: "Latest", kind: "num" }, { label: "List or redrive the records", kind: "third" }], rows];
 }
-
-const copyable = (text) => el("p", { class: "command" }, el("code", {}, text), " ", copyButton(text, "the command"));
 
 function store(claims) {
   const rows = claims.store.map((operation) => ({

@@ -1,12 +1,13 @@
 // Who is connected: client libraries by their own name and version.
 
-import { el, table } from "./dom.js";
+import { address } from "./address.js";
+import { el, link, table } from "./dom.js";
 import { whose } from "./replicas.js";
 import { count, number } from "./words.js";
 
 export const label = "Clients";
 export const title = () => "Clients";
-export const asks = () => ({ clients: "/api/v1/clients" });
+export const asks = () => ({ clients: "clients" });
 
 export function body({ clients: { clients } }) {
   if (!clients.length) return el("p", { class: "empty" }, "No clients have connected since startup.");
@@ -18,7 +19,7 @@ export function body({ clients: { clients } }) {
       number(client.connections),
       number(client.connections_total),
       client.client_ids.length
-        ? el("ul", { class: "ids" }, client.client_ids.map((id) => el("li", {}, el("bdi", {}, id))), client.more_client_ids ? el("li", { class: "quiet" }, "and others") : null)
+        ? el("ul", { class: "ids" }, client.client_ids.map((id) => el("li", { "data-key": id }, clientLink(id))), client.more_client_ids ? el("li", { class: "quiet" }, "and others") : null)
         : el("span", { class: "quiet" }, "none"),
     ],
   }));
@@ -30,3 +31,10 @@ export function body({ clients: { clients } }) {
 }
 
 const software = (name) => ({ unknown: "Unknown (not reported; see KIP-511)", _other: "All others" })[name] ?? name;
+
+/**
+ * Renders a client ID as a link to that client's refusals.
+ * @param {string} id
+ * @returns {Element}
+ */
+export const clientLink = (id) => (id ? link(address("refusals", { client: id }), { class: "client" }, el("bdi", {}, id)) : el("bdi", {}, "(no client ID)"));

@@ -1,17 +1,18 @@
 // What large batches do to consumers: those that do not get past one, and batches larger than was asked for.
 
+import { clientLink } from "./clients.js";
 import { el, prose } from "./dom.js";
 import { section } from "./lingering.js";
 import { number, size } from "./words.js";
 
 export const label = "Consumers";
 export const title = () => "Consumers";
-export const asks = () => ({ fetch: "/api/v1/fetch" });
+export const asks = () => ({ fetch: "fetch" });
 
 export const stuck = (seen) => seen?.stuck ?? [];
 
 export const stuckLine = (seen) =>
-  [el("bdi", {}, seen.client_id || "(no client ID)"), ` (${seen.software || "unknown library"}) fetched the same ${size(seen.batch_bytes)} batch ${number(seen.served)} times (partition ${seen.partition}, offset ${number(seen.offset)}). `,
+  [clientLink(seen.client_id), ` (${seen.software || "unknown library"}) fetched the same ${size(seen.batch_bytes)} batch ${number(seen.served)} times (partition ${seen.partition}, offset ${number(seen.offset)}). `,
     el("span", { class: "quiet" }, prose(seen.note))];
 
 export function body({ fetch }) {

@@ -10,6 +10,13 @@ const SHOWN_MS = 2_000;
 export const copyButton = (text, what) =>
   el("button", { type: "button", class: "copy", "data-copy": text, "aria-label": `Copy ${what}` }, "Copy");
 
+/**
+ * Returns a command on a line of its own, with a button that copies it.
+ * @param {string} text
+ * @returns {Element}
+ */
+export const copyable = (text) => el("p", { class: "command" }, el("code", {}, text), " ", copyButton(text, "the command"));
+
 /** The page's own address with another view. */
 export const addressOf = (hash) => `${location.origin}${location.pathname}#/${hash}`;
 

@@ -1,10 +1,12 @@
 // Builds and updates elements. Invariant: words from elsewhere become text nodes or attribute values, never markup;
 // no attribute that could run anything is ever set.
 
+import { morphChildren } from "./morph.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 const SVG_TAGS = new Set(["svg", "g", "rect", "line", "text", "path"]);
 /** What may be set: nothing that runs (`on…`), nothing that restyles, and links only by `link` below. */
-const ATTRIBUTES = /^(aria-[a-z]+|class|colspan|data-[a-z]+|datetime|dy?|for|height|id|lang|max|min|name|open|placeholder|preserveaspectratio|role|rows|rx|scope|tabindex|text-anchor|title|type|value|viewbox|width|x[12]?|y[12]?|autocomplete|spellcheck|inputmode|list|required|selected|hidden|maxlength)$/i;
+const ATTRIBUTES = /^(aria-[a-z]+|class|colspan|data-[a-z]+|datetime|dy?|for|height|id|lang|max|min|name|open|placeholder|preserveaspectratio|role|rows|rx|scope|tabindex|text-anchor|title|type|value|viewbox|width|x[12]?|y[12]?|autocomplete|spellcheck|list|hidden)$/i;
 
 /** An element. `attributes` with a null or false value are left out; children may be nested arrays, nodes, words. */
 export function el(tag, attributes, ...children) {
@@ -52,34 +54,6 @@ export function show(parent, ...children) {
   const next = document.createDocumentFragment();
   next.append(...flat(children));
   morphChildren(parent, next);
-}
-
-function morphChildren(old, next) {
-  const wanted = [...next.childNodes];
-  wanted.forEach((child, i) => {
-    const here = old.childNodes[i];
-    if (!here) old.append(child);
-    else morph(here, child);
-  });
-  while (old.childNodes.length > wanted.length) old.lastChild.remove();
-}
-
-function morph(old, next) {
-  if (old.nodeName !== next.nodeName || old.dataset?.key !== next.dataset?.key) {
-    old.replaceWith(next);
-    return;
-  }
-  if (old.nodeType === Node.TEXT_NODE) {
-    if (old.data !== next.data) old.data = next.data;
-    return;
-  }
-  for (const { name } of [...old.attributes]) {
-    if (name !== "open" && !next.hasAttribute(name)) old.removeAttribute(name);
-  }
-  for (const { name, value } of next.attributes) {
-    if (name !== "open" && old.getAttribute(name) !== value) old.setAttribute(name, value);
-  }
-  morphChildren(old, next);
 }
 
 /** Matches a name that is too long for a table column. Only cells that contain one may break inside a word. */

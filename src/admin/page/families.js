@@ -1,12 +1,12 @@
 // Main topics with their retry and dead-letter topics, and where one of these could not take what the main one took.
 
 import { el, link, prose, table } from "./dom.js";
-import { copyButton } from "./copy.js";
+import { copyable } from "./copy.js";
 import { count, number, size } from "./words.js";
 
 export const label = "Families";
 export const title = () => "Families";
-export const asks = () => ({ families: "/api/v1/families" });
+export const asks = () => ({ families: "families" });
 
 const list = (families) => families?.families ?? [];
 
@@ -29,7 +29,7 @@ export function fixes(members) {
 const fixLine = (member, { gate, holder, gap_bytes: gap, fix }) =>
   el("li", { "data-key": `${member.topic} ${gate} ${holder}` },
     topicLink(member.topic), ` needs ${gap === null ? "" : `${number(gap)} `}more bytes ${holder === "writer" ? "in its producer" : `at the ${gate} gate`}: `, prose(fix.text),
-    fix.command ? el("p", { class: "command" }, el("code", {}, fix.command), " ", copyButton(fix.command, "the command")) : null);
+    fix.command ? copyable(fix.command) : null);
 
 export function body({ families }) {
   const all = list(families);

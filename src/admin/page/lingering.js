@@ -1,19 +1,20 @@
 // Records that wait in their producer for nothing (KAFKA-21068).
 
+import { clientLink } from "./clients.js";
 import { el, link, prose, table } from "./dom.js";
 import { whose } from "./replicas.js";
 import { ago, count, number, size } from "./words.js";
 
 export const label = "Lingering";
 export const title = () => "Lingering";
-export const asks = () => ({ lingering: "/api/v1/lingering" });
+export const asks = () => ({ lingering: "lingering" });
 
 export const suspects = (seen) => seen?.lingering ?? [];
 
 const seconds = (suspect) => `${Number(suspect.linger_seconds.toPrecision(2))} s`;
 
 export const suspectLine = (suspect) =>
-  [el("bdi", {}, suspect.client_id), ` (${suspect.software || "unknown library"}): a ${size(suspect.batch_bytes)} batch appears to have waited about ${seconds(suspect)} in the producer. `,
+  [clientLink(suspect.client_id), ` (${suspect.software || "unknown library"}): a ${size(suspect.batch_bytes)} batch appears to have waited about ${seconds(suspect)} in the producer. `,
     el("span", { class: "quiet" }, prose(suspect.suggestion))];
 
 export function body({ lingering }) {
@@ -39,7 +40,7 @@ export function section(id, heading, all, none, heads, numbers, advice) {
     key: `${seen.topic} ${seen.partition ?? ""} ${seen.client_id} ${seen.software} ${seen.setting ?? ""} ${seen.replica ?? ""}`,
     cells: [
       link(`topics/${encodeURIComponent(seen.topic)}`, { class: "name" }, seen.topic, "partition" in seen ? `-${seen.partition}` : ""),
-      [el("bdi", {}, seen.client_id || "(no client ID)"), el("span", { class: "quiet block" }, seen.software || "unknown library", ` · ${seen.address}`), whose(seen)],
+      [clientLink(seen.client_id), el("span", { class: "quiet block" }, seen.software || "unknown library", ` · ${seen.address}`), whose(seen)],
       ...numbers(seen),
       [`${count(seen.count, "time")}`, el("span", { class: "quiet block" }, ago((Date.now() - new Date(seen.last_at)) / 1000))],
     ],

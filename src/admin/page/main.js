@@ -1,12 +1,14 @@
 // The page: which view is shown, what it asks for, and the state of the process above it.
 //
-// Everything a reader can choose is in the address (`#/topics?q=orders`), so it can be sent to a colleague. Nothing
-// is asked of anyone but the server this came from.
+// Invariant: a view's fields and content follow from the address, so that it can be reloaded or sent to a colleague.
 
+import { address, place, restorePosition, savePosition, savedPosition } from "./address.js";
+import { get, getRefusals } from "./ask.js";
 import { el, link, show } from "./dom.js";
-import { ask, Missing } from "./ask.js";
-import { attention, refusalsOnDisplay, refusedNow, summary } from "./state.js";
+import { fill } from "./fields.js";
 import { now } from "./recent.js";
+import { staleLines, updated } from "./stale.js";
+import { STATE_ROUTES, attention, refusalsOnDisplay, refusedNow, stateOf, summary } from "./state.js";
 import { clock, count } from "./words.js";
 import * as topics from "./topics.js";
 import * as topic from "./topic.js";
@@ -29,59 +31,67 @@ const EVERY_MS = 10_000;
 const $ = (id) => document.getElementById(id);
 const main = $("view");
 
-/** What is shown now: `{ view, section, name, params, region, data }`. */
+/** What is shown now: `{ view, section, name, params, toolbar, region, data }`. */
 let current = null;
 let isPaused = false;
 let timer = 0;
 let asked = 0;
+/** The last response of each route that the current view or the state needs. */
+let loaded = new Map();
 /** The most recent state. It keeps the badges in place while another tab loads. */
 let lastState = { badges: {} };
 let alertCount = 0;
 
-function place() {
-  const [path, query = ""] = location.hash.replace(/^#\//, "").split("?");
-  const [section = "topics", ...rest] = path.split("/").filter(Boolean);
-  let name = "";
-  try {
-    name = decodeURIComponent(rest.join("/"));
-  } catch {
-    // A mangled address names nothing.
-  }
-  const isKnown = Object.hasOwn(VIEWS, section);
-  return {
-    section: isKnown ? section : "topics",
-    name: isKnown ? name : "",
-    params: new URLSearchParams(query),
-  };
-}
-
-/** Changes the choices in the address without a new entry in the history, and shows the result. */
-function choose(changes) {
-  for (const [key, value] of Object.entries(changes)) {
-    if (value) current.params.set(key, value);
-    else current.params.delete(key);
-  }
-  const query = current.params.toString();
-  const path = [current.section, current.name].filter(Boolean).map(encodeURIComponent).join("/");
-  history.replaceState(null, "", `#/${path}${query ? `?${query}` : ""}`);
-  paint();
-}
-
-function open() {
-  const isFirst = current === null;
-  const to = place();
-  if (current && current.section === to.section && current.name === to.name) {
-    current.params = to.params;
-    current.view.follow?.(to.params);
+/** The ways in which a toolbar changes the address. */
+const NAVIGATION = {
+  /** Replaces the view's choices without a new entry in the history. */
+  choose(choices) {
+    history.replaceState(history.state, "", `#/${address(current.section, choices)}`);
+    current.params = place().params;
     paint();
-    return;
+  },
+  /** Opens the view with these choices, so that Back returns to the previous ones. */
+  submit(choices) {
+    const hash = `#/${address(current.section, choices)}`;
+    if (hash === location.hash) history.replaceState(null, "");
+    else history.pushState(null, "", hash);
+    open(true);
+  },
+};
+
+/** Shows the view that the address names. The reader returns to an earlier position, or is taken to what is new. */
+async function open(isSubmitted) {
+  const position = savedPosition();
+  const named = place();
+  const to = Object.hasOwn(VIEWS, named.section) ? named : { ...named, section: "topics", name: "" };
+  const before = current?.section === to.section && current.name === to.name ? current.params : null;
+  if (before) current.params = to.params;
+  else enter(to);
+  const { view, toolbar, region, params } = current;
+  if (toolbar) fill(toolbar, params);
+  paint();
+  const loading = before ? null : refresh();
+  const target = await view.follow?.({ params, before, region, isSubmitted });
+  await loading;
+  if (current.params !== params) return;
+  if (position) {
+    restorePosition(position);
+  } else if (target) {
+    target.focus({ preventScroll: true });
+    target.scrollIntoView();
   }
+  savePosition();
+}
+
+/** Replaces the view with another, which has no data yet. */
+function enter(to) {
+  const isFirst = current === null;
   const view = to.section === "topics" && to.name ? topic : VIEWS[to.section];
   const title = view.title(to.name);
   const heading = el("h1", { tabindex: "-1" }, title);
-  const region = el("div", { class: "region", "aria-busy": "true" });
-  current = { ...to, view, region, data: null };
-  main.replaceChildren(...[view.trail?.(to.name), heading, view.toolbar?.(to.params, choose), region].filter(Boolean));
+  const region = el("div", { class: "region", "aria-busy": "true" }, el("p", { class: "quiet" }, "Loading…"));
+  current = { ...to, view, toolbar: view.toolbar?.(NAVIGATION), region, data: null };
+  main.replaceChildren(...[view.trail?.(to.name), heading, current.toolbar, region].filter(Boolean));
   document.title = `${title} · sizegate`;
   sections(lastState);
   placeAttention();
@@ -89,8 +99,6 @@ function open() {
     heading.focus({ preventScroll: true });
     scrollTo(0, 0);
   }
-  show(region, el("p", { class: "quiet" }, "Loading…"));
-  refresh();
 }
 
 /** Sections that have nothing to show are left out, but for the one that is shown. */
@@ -108,21 +116,17 @@ function sections(state) {
 
 async function refresh() {
   clearTimeout(timer);
-  const { view, name, params } = current;
   const mine = ++asked;
-  const asks = view.asks?.(name, params) ?? {};
-  const [state, ...responses] = await Promise.all([
-    ask.state(),
-    ...Object.values(asks).map((path) => ask.path(path)),
-  ]);
-  state.refusalsById = await ask.refusals(refusalsOnDisplay(state).map((group) => group.last_id));
-  // Someone went elsewhere meanwhile: their own question is under way.
+  const asks = current.view.asks?.(current.name) ?? {};
+  const routes = new Set([...STATE_ROUTES, ...Object.values(asks)]);
+  const responses = updated(loaded, await Promise.all([...routes].map(async (route) => [route, await get(route)])));
+  const state = stateOf(responses);
+  state.refusalsById = await getRefusals(refusalsOnDisplay(state).map((group) => group.last_id));
+  // A later refresh is under way, possibly for another view.
   if (mine !== asked) return;
-  state.failed = responses.find((response) => response instanceof Error && !(response instanceof Missing)) ?? state.failed;
+  loaded = responses;
   paintState(state);
-  // What was shown before is worth more than nothing; the line above says that it is not up to date.
-  const kept = (key, response) => (response instanceof Error && !(response instanceof Missing) ? current.data?.[key] ?? response : response);
-  current.data = { ...Object.fromEntries(Object.keys(asks).map((key, i) => [key, kept(key, responses[i])])), state };
+  current.data = { ...Object.fromEntries(Object.entries(asks).map(([key, route]) => [key, loaded.get(route).data])), state };
   paint();
   if (!isPaused) timer = setTimeout(refresh, EVERY_MS);
 }
@@ -140,9 +144,11 @@ function paintState(state) {
   show($("attention-link"), link("topics", { class: isUrgent ? "overtext" : "neartext" }, `View ${count(alertCount, "alert")}`));
   placeAttention();
   // What is broken, what was refused, what will be a matter of time.
-  const list = (kind) => el("ul", {}, items.filter((item) => item.className === kind));
+  const list = (kind) => el("ul", { "data-key": kind }, items.filter((item) => item.className === kind));
   show($("attention"), items.length || refused ? [el("h2", {}, "Needs attention"), list("over"), refused, list("near")] : []);
-  show($("updated"), state.failed ? "Out of date" : `Updated ${clock(Date.now())}`);
+  const stale = staleLines(loaded);
+  show($("stale"), stale);
+  show($("updated"), stale.length ? "Out of date" : `Updated ${clock(Date.now())}`);
   $("pause").hidden = false;
   lastState = state;
   sections(state);
@@ -158,20 +164,16 @@ function placeAttention() {
 function paint() {
   const { view, region, data, name, params } = current;
   if (!data) return;
-  const failed = Object.values(data).find((response) => response instanceof Error);
   region.setAttribute("aria-busy", "false");
-  if (failed instanceof Missing) {
-    show(region, el("p", { class: "quiet" }, "This version of sizegate does not provide this data."));
-  } else if (failed) {
-    show(region, el("p", { class: "quiet" }, "The data could not be loaded because sizegate is not responding."));
-  } else {
-    show(region, view.body(data, { name, params, width: region.clientWidth }));
-  }
+  show(region, Object.values(data).includes(undefined)
+    ? el("p", { class: "empty" }, "The data could not be loaded.")
+    : view.body(data, { name, params, width: region.clientWidth }));
 }
 
 $("pause").addEventListener("click", () => {
   isPaused = !isPaused;
-  $("pause").setAttribute("aria-pressed", String(isPaused));
+  $("pause").textContent = isPaused ? "Resume updates" : "Pause updates";
+  $("pause").classList.toggle("paused", isPaused);
   if (isPaused) clearTimeout(timer);
   else refresh();
 });
@@ -184,11 +186,11 @@ document.addEventListener("visibilitychange", () => {
   clearTimeout(timer);
   if (!document.hidden && !isPaused) refresh();
 });
-addEventListener("hashchange", open);
+addEventListener("hashchange", () => open(false));
 let width = innerWidth;
 addEventListener("resize", () => {
   if (innerWidth !== width && current) paint();
   width = innerWidth;
 });
 
-open();
+open(false);

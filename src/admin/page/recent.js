@@ -1,5 +1,6 @@
 // The last hour's refusals, by topic, gate and client: what whoever is woken needs first.
 
+import { clientLink } from "./clients.js";
 import { el, link, table } from "./dom.js";
 import { byHarm, cost, isProbe } from "./harm.js";
 import { whose } from "./replicas.js";
@@ -18,10 +19,9 @@ const verb = (group) => (group.is_diverted ? "had records diverted" : group.is_o
 const since = (at) => ago((Date.now() - new Date(at)) / 1000);
 const keyOf = (group) => `${group.topic} ${gateOf(group)} ${group.client_id} ${group.refused_by} ${group.is_observed} ${group.is_diverted}`;
 const severity = (group) => (group.is_observed || group.is_diverted || isProbe(group) ? "near" : "over");
-const client = (group) => el("bdi", {}, group.client_id || "(no client ID)");
 
 /** A link to the last refusal of the group. */
-const lastOne = (group) => link(`refusal/${encodeURIComponent(group.last_id)}`, {}, since(group.last_at));
+const lastOne = (group) => link(`refusal/${encodeURIComponent(group.last_id)}`, { class: "latest" }, `Latest refusal, ${since(group.last_at)}`);
 
 /** A bar for each minute of the last hour; the words beside it say the sum. */
 export function minutes(byMinute) {
@@ -46,10 +46,10 @@ export function groupLine(group, latest) {
     " in the last 10 minutes",
     group.gate ? ` at the ${group.gate} gate` : null,
     latest?.size_bytes ? ` (latest: ${isInvalidTicket(latest) ? "invalid ticket" : sizeAndLimit(latest)})` : null,
-    ", client ", client(group),
+    ", client ", clientLink(group.client_id),
     cost(group) ? ["; ", el("strong", {}, cost(group))] : null,
-    el("span", { class: "quiet block" }, `${number(group.last_hour)} in the last hour, first at ${clock(group.first_at)}, latest `, lastOne(group), " ",
-      minutes(group.by_minute)),
+    el("span", { class: "quiet block" }, `${number(group.last_hour)} in the last hour, first at ${clock(group.first_at)} `,
+      minutes(group.by_minute), " ", lastOne(group)),
     whose(group));
 }
 
@@ -61,7 +61,7 @@ export function recentTable(groups, matches) {
       [link(`topics/${encodeURIComponent(group.topic)}`, { class: "name" }, group.topic), whose(group)],
       el("span", { class: `chip ${severity(group)}` }, gateOf(group)),
       [group.is_diverted ? "diverted" : verb(group), cost(group) ? el("span", { class: "quiet block" }, cost(group)) : null],
-      [client(group), el("span", { class: "quiet block" }, group.software || "unknown library")],
+      [clientLink(group.client_id), el("span", { class: "quiet block" }, group.software || "unknown library")],
       number(group.last_ten_minutes),
       [number(group.last_hour), " ", minutes(group.by_minute)],
       clock(group.first_at),

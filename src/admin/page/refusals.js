@@ -1,74 +1,80 @@
 // The last 1,000 refusals: the whole text as the client got it (many clients show none of it), and who sent it.
 
-import { el, link, linked, prose } from "./dom.js";
+import { address } from "./address.js";
+import { clientLink } from "./clients.js";
 import { addressOf, copyButton } from "./copy.js";
+import { el, link, linked, prose } from "./dom.js";
+import { filters, input, labelled, select } from "./fields.js";
 import { recentTable } from "./recent.js";
 import { whose } from "./replicas.js";
 import { GATES, ago, clock, count, errorText, isInvalidTicket, number } from "./words.js";
 
 export const label = "Refusals";
 export const title = () => "Refusals";
-export const asks = () => ({ refusals: "/api/v1/refusals" });
+export const asks = () => ({ refusals: "refusals" });
 
 const PAGE = 25;
+const MORE = 50;
 
-export function toolbar(params, choose) {
-  const topic = el("input", { id: "topic", type: "search", value: params.get("topic") ?? "", autocomplete: "off", spellcheck: "false" });
-  topic.addEventListener("input", () => choose({ topic: topic.value.trim(), shown: null }));
-  const chosen = params.get("gate") ?? "";
-  const gate = el("select", { id: "gate" },
-    el("option", { value: "" }, "All gates"),
-    Object.keys(GATES).map((name) => el("option", { value: name, selected: name === chosen }, name)));
-  gate.addEventListener("change", () => choose({ gate: gate.value, shown: null }));
-  return el("div", { class: "toolbar", role: "search", "aria-label": "Refusals" },
-    el("p", { class: "wide" }, el("label", { for: "topic" }, "Filter by topic, client, library or refusal ID"), topic),
-    el("p", {}, el("label", { for: "gate" }, "Gate"), gate));
-}
+export const toolbar = ({ choose }) => filters("Refusals", choose,
+  labelled("Filter by topic, partition, client, library or refusal ID", input("topic", { type: "search" }), { isWide: true }),
+  labelled("Exact client ID", input("client", { type: "search" })),
+  labelled("Gate", select("gate", { "": "All gates", ...Object.fromEntries(Object.keys(GATES).map((name) => [name, name])) })));
 
-export function follow(params) {
-  for (const key of ["topic", "gate"]) {
-    const field = document.getElementById(key);
-    if (field && field !== document.activeElement) field.value = params.get(key) ?? "";
-  }
+const shownCount = (params) => Math.max(PAGE, Number(params.get("shown")) || PAGE);
+
+/** Returns the element to go to within this view: the first card that "Show more" has added, or the top of a new list. */
+export function follow({ params, before, region }) {
+  if (!before) return null;
+  return shownCount(params) > shownCount(before) ? region.querySelectorAll("article")[shownCount(before)] : region.querySelector("[role=status]");
 }
 
 export function body({ refusals: { refusals }, state }, { params }) {
-  const words = (params.get("topic") ?? "").toLowerCase();
-  const gate = params.get("gate") ?? "";
-  const matches = (refusal) => (!gate || refusal.gate === gate) && (!words || speaksOf(refusal, words));
+  const choices = { topic: params.get("topic"), client: params.get("client"), gate: params.get("gate") };
+  const matches = (refusal) => (!choices.gate || refusal.gate === choices.gate) && (!choices.client || refusal.client_id === choices.client)
+    && speaksOf(refusal, (choices.topic ?? "").toLowerCase());
   const found = refusals.filter(matches);
-  const shown = Math.max(PAGE, Number(params.get("shown")) || PAGE);
-  const more = new URLSearchParams(params);
-  more.set("shown", shown + 50);
+  const shown = shownCount(params);
   return [
-    el("p", { role: "status", class: "quiet" },
+    el("p", { role: "status", class: "quiet", tabindex: -1 },
       found.length === refusals.length ? count(found.length, "refusal") : `${number(found.length)} of ${count(refusals.length, "refusal")}`,
       ", newest first"),
     recentTable(state.recent, matches),
-    recentTitle(found),
-    found.length
-      ? el("ol", { class: "refusals" }, found.slice(0, shown).map(entry))
-      : el("p", { class: "empty" }, refusals.length ? "No refusals match." : "No refusals since startup."),
-    found.length > shown ? el("p", {}, link(`refusals?${more}`, { class: "button" }, "Show more")) : null,
+    found.length ? el("h2", {}, "Details") : el("p", { class: "empty" }, refusals.length ? "None of the stored refusals matches." : "No refusals since startup."),
+    cards(found.slice(0, shown), address("refusals", choices)),
+    found.length > shown ? el("p", {}, link(address("refusals", { ...choices, shown: shown + MORE }), { class: "button" }, "Show more")) : null,
   ];
 }
 
-const recentTitle = (found) => (found.length ? el("h2", {}, "Details") : null);
-
-/** Of one refusal, or of a group of them. */
+/** Returns whether a refusal, or a group of them, has a name that contains `words`. */
 const speaksOf = (refusal, words) =>
-  ["topic", "client_id", "software", "address", "principal", "record_key", "id", "last_id"]
-    .some((field) => refusal[field]?.toLowerCase().includes(words));
+  [placeOf(refusal), ...["client_id", "software", "address", "principal", "record_key", "id", "last_id"].map((field) => refusal[field])]
+    .some((name) => name?.toLowerCase().includes(words));
+
+/** Returns the topic and, if there is one, the partition: `orders-0`. */
+const placeOf = ({ topic, partition }) => (partition >= 0 ? `${topic}-${partition}` : topic);
+
+/**
+ * Returns a list of refusals. Newer ones do not push out a card that is in use, until `key` changes.
+ * @param {object[]} refusals
+ * @param {string} key
+ * @returns {Element}
+ */
+export const cards = (refusals, key) => el("ol", { class: "refusals", "data-key": key, "data-retains": true }, refusals.map(entry));
+
+/** Returns the address of the Explain tab for a refusal's own message and sender. */
+const explanationOf = ({ text, error_code: code, topic, client, client_id, principal, software }) =>
+  address("explain", { error: text || errorText(code), topic, client, client_id, principal, software });
 
 /** One refusal. */
-export function entry(refusal) {
+function entry(refusal) {
   const { sentence, advice, tail } = parts(refusal.text);
   const at = new Date(refusal.at);
   const here = `refusal/${encodeURIComponent(refusal.id)}`;
-  return el("li", { "data-key": `${refusal.id} ${refusal.replica ?? ""}` }, el("article", { "aria-label": `Refusal ${refusal.id}` },
+  return el("li", { "data-key": `${refusal.id} ${refusal.replica ?? ""}` }, el("article", { "aria-label": `Refusal ${refusal.id}`, tabindex: -1 },
     el("p", { class: "head" },
       el("span", { class: `chip ${refusal.error_code === 0 ? "near" : "over"}` }, refusal.gate ?? "broker"),
-      link(`topics/${encodeURIComponent(refusal.topic)}`, { class: "name" }, refusal.topic, refusal.partition < 0 ? null : `-${refusal.partition}`),
+      link(`topics/${encodeURIComponent(refusal.topic)}`, { class: "name" }, placeOf(refusal)),
       el("span", { class: refusal.error_code === 0 ? "neartext" : "overtext" }, { observe: "observed", divert: "diverted" }[refusal.action] ?? "refused"),
       el("span", { class: "measure" },
         // A word that a config is set to has no size, and the broker's limit may not be known.
@@ -81,7 +87,7 @@ export function entry(refusal) {
     advice ? el("p", { class: "advice" }, linked(advice)) : null,
     tail ? el("p", { class: "tail" }, tail) : null,
     el("dl", { class: "who" },
-      fact("Client ID", refusal.client_id || "none"),
+      fact("Client ID", refusal.client_id ? clientLink(refusal.client_id) : "none"),
       fact("Client library", refusal.software || "unknown"),
       fact("Address", refusal.address),
       refusal.principal ? fact("Principal", refusal.principal) : null,
@@ -91,7 +97,9 @@ export function entry(refusal) {
       refusal.refused_by === "broker" ? fact("Refused by", "the broker") : null,
       refusal.is_loop ? fact("Retry loop", "ended by sizegate") : null),
     whose(refusal),
-    el("p", { class: "copies" }, copyButton(`${refusal.at} ${refusal.text}\n${addressOf(here)}`, `refusal ${refusal.id}`))));
+    el("p", { class: "copies" },
+      link(explanationOf(refusal), { class: "button copy", "aria-label": `Explain refusal ${refusal.id}` }, "Explain"), " ",
+      copyButton(`${refusal.at} ${refusal.text}\n${addressOf(here)}`, `refusal ${refusal.id}`))));
 }
 
 const fact = (name, value) => el("div", {}, el("dt", {}, name), el("dd", {}, value));

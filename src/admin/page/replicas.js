@@ -5,7 +5,7 @@ import { ago, number, size } from "./words.js";
 
 export const label = "Replicas";
 export const title = () => "Replicas";
-export const asks = () => ({ status: "/api/v1/status" });
+export const asks = () => ({ status: "status" });
 
 /** More than this one is asked. */
 export const areThere = (state) => (state.status?.replicas?.length ?? 0) > 1;

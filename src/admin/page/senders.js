@@ -1,5 +1,6 @@
 // The clients that have sent a topic's largest records.
 
+import { clientLink } from "./clients.js";
 import { el, table } from "./dom.js";
 import { whose } from "./replicas.js";
 import { clock, number } from "./words.js";
@@ -23,7 +24,7 @@ import { clock, number } from "./words.js";
 const row = (sender) => ({
   key: JSON.stringify([sender.replica, sender.principal, sender.client_id]),
   cells: [
-    [el("bdi", { class: "name" }, sender.client_id || "No client ID"), whose(sender)],
+    [el("span", { class: "name" }, clientLink(sender.client_id)), whose(sender)],
     sender.principal === null ? el("span", { class: "quiet" }, "none") : el("bdi", {}, sender.principal),
     sender.software ? el("bdi", {}, sender.software) : el("span", { class: "quiet" }, "unknown"),
     `${sender.at_least ? "at least " : ""}${number(sender.size_bytes)}`,

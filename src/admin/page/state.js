@@ -13,8 +13,22 @@ import * as replicas from "./replicas.js";
 /** Groups of refusals, and families' gaps, that are shown; the rest is a link away. */
 const MOST = 5;
 
-export function summary({ status, failed }) {
-  if (!status) return [el("strong", { class: "bad" }, "No response"), ": ", prose(failed?.message ?? "no connection")];
+/** The routes that the state above every view comes from. */
+export const STATE_ROUTES = ["status", "families", "lingering", "fetch", "refusals/recent", "claims"];
+
+/**
+ * Combines the last data of those routes.
+ * @param {Map<string, import("./stale.js").Loaded>} loaded
+ * @returns {object}
+ */
+export function stateOf(loaded) {
+  const [status, families, lingering, fetched, recent, claims] = STATE_ROUTES.map((route) => loaded.get(route).data);
+  const isStatusStale = Boolean(loaded.get("status").failure);
+  return { status, isStatusStale, families, lingering: { ...lingering, ...fetched }, recent: recent?.groups ?? [], claims, badges: {} };
+}
+
+export function summary({ status, isStatusStale }) {
+  if (isStatusStale) return el("strong", { class: "bad" }, "Status unknown");
   const isReady = status.why_not_ready.length === 0;
   const { control_plane: plane } = status;
   // Of the replicas that answer: the others are named below.
@@ -35,13 +49,18 @@ export function summary({ status, failed }) {
 
 /** List items: `over` is broken, `near` will be. */
 export function attention(state) {
+  const troubles = [...(state.status ? statusTroubles(state) : []), ...claims.troubles(state), ...trafficTroubles(state)];
+  return troubles.map(([kind, ...what]) => el("li", { class: kind }, what));
+}
+
+/**
+ * @param {{ status: object }} state
+ * @returns {unknown[][]} The class and the words of each alert.
+ */
+function statusTroubles(state) {
   const { status } = state;
-  const items = [];
-  const add = (kind, ...what) => items.push(el("li", { class: kind }, ...what));
-  if (!status) {
-    add("over", el("strong", {}, "sizegate is not responding. "), "The page shows the last data that it received.");
-    return items;
-  }
+  const found = [];
+  const add = (...trouble) => found.push(trouble);
   for (const why of status.why_not_ready) add("over", el("strong", {}, "Not ready: "), prose(why));
   const { control_plane: plane, reload } = status;
   if (!plane.is_up) {
@@ -64,7 +83,21 @@ export function attention(state) {
   for (const outside of plane.brokers_outside) add("over", el("strong", {}, "Clients cannot reach a broker. "), prose(outside));
   for (const warning of status.warnings ?? []) add("over", el("strong", {}, "Warning: "), prose(warning));
   if (plane.missing_rights) add("near", el("strong", {}, "ACLs are missing. "), prose(plane.missing_rights));
-  for (const trouble of [...replicas.troubles(state), ...claims.troubles(state)]) add(...trouble);
+  if (status.memory_waits > 0) {
+    add("near", el("strong", {}, `Connections waited for memory ${count(status.memory_waits, "time")} `),
+      "since startup. Consider raising the memory limit.");
+  }
+  return [...found, ...replicas.troubles(state)];
+}
+
+/**
+ * Returns the alerts on families, producers and consumers, and sets the tabs' badges.
+ * @param {object} state
+ * @returns {unknown[][]}
+ */
+function trafficTroubles(state) {
+  const found = [];
+  const add = (...trouble) => found.push(trouble);
   const groups = now(state.recent);
   if (groups.length) {
     const refused = groups.filter((group) => !group.is_observed && !group.is_diverted);
@@ -87,11 +120,7 @@ export function attention(state) {
     state.badges.consumers = { kind: "over", text: number(held.length), words: "stuck" };
     add("over", el("strong", {}, `${count(held.length, "consumer is", "consumers are")} stuck on a large batch, or pausing. `), link("consumers", {}, "Consumers"));
   }
-  if (status.memory_waits > 0) {
-    add("near", el("strong", {}, `Connections waited for memory ${count(status.memory_waits, "time")} `),
-      "since startup. Consider raising the memory limit.");
-  }
-  return items;
+  return found;
 }
 
 /** Returns the refusal groups that get an alert of their own. */

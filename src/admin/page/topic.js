@@ -1,17 +1,19 @@
 // One topic: every gate with its limit, the sizes seen, the last refusals.
 
+import { address } from "./address.js";
+import { destinations, isOwnTopic, sources } from "./counterparts.js";
 import { el, link, table } from "./dom.js";
-import { bar, countText, gates, largestText, percent } from "./bars.js";
+import { bar, countText, gates, largestRecord, largestText, percent } from "./bars.js";
 import { distribution, MEASURES } from "./chart.js";
-import { entry } from "./refusals.js";
+import { cards } from "./refusals.js";
 import { familyOf } from "./families.js";
 import { stuck, stuckLine } from "./consumers.js";
 import { suspects, suspectLine } from "./lingering.js";
 import { recentTable, seenNow } from "./recent.js";
 import { whose } from "./replicas.js";
-import { isLowerBound, sampleNote } from "./sampling.js";
+import { sampleNote } from "./sampling.js";
 import { sendersSection } from "./senders.js";
-import { GATES, count, forwarded, limitText, measured, number, scopeText, sourceText } from "./words.js";
+import { GATES, count, forwarded, limitText, number, scopeText, sourceText } from "./words.js";
 
 const REFUSALS = 10;
 
@@ -22,28 +24,31 @@ export const trail = () => el("p", { class: "trail" }, link("topics", {}, "All t
 export const asks = (name) => {
   const topic = encodeURIComponent(name);
   return {
-    topics: `/api/v1/topics?topic=${topic}`,
-    sizes: `/api/v1/sizes?topic=${topic}`,
-    refusals: `/api/v1/refusals?topic=${topic}`,
+    topics: `topics?topic=${topic}`,
+    sizes: `sizes?topic=${topic}`,
+    refusals: `refusals?topic=${topic}`,
   };
 };
 
 export function body({ topics, sizes, refusals, state }, { name, params, width }) {
   const [topic] = topics.topics;
-  if (!topic) return el("p", { class: "empty" }, "sizegate does not know a topic with this name.");
-  const nearShare = state.status?.near_limit ?? 0.8;
+  if (!topic) {
+    return el("p", { class: "empty" }, "sizegate does not know a topic with this name. ", link(address("refusals", { topic: name }), {}, "Search the refusals for it"));
+  }
+  const nearShare = state.status?.near_limit ?? 1;
   const here = `topics/${encodeURIComponent(name)}`;
   return [
     facts(topic),
-    largestRecord(topic),
-    topic.batches?.diverted ? divertedHint(name) : null,
+    sources(topic),
+    destinations(topic, state.status?.command_arguments ?? ""),
+    largestLine(largestRecord(topic)),
     el("section", { "aria-labelledby": "h-gates" },
       el("h2", { id: "h-gates" }, "Gates"),
       gateTable(topic, nearShare)),
     el("section", { "aria-labelledby": "h-sizes" },
       el("h2", { id: "h-sizes" }, "Size distribution"),
       chart(topic, sizes.sizes, refusals.refusals, here, params, width)),
-    sendersSection(sizes.senders),
+    sizes.sizes ? sendersSection(sizes.senders) : null,
     recentTable(state.recent, (group) => group.topic === name),
     family(state.families, name),
     consumers(state.lingering, name),
@@ -67,26 +72,23 @@ function facts(topic) {
     topic.rule ? `Rule “${topic.rule}”` : "No matching rule",
     topic.is_exempt && topic.action !== "offload" ? null : ACTIONS[topic.action],
     topic.is_exempt ? "as a family member, it only reports the size limits that it inherits" : null,
-    batches ? `${count(forwarded(batches), "batch", "batches")} forwarded, ${number(batches.refused)} refused` : "no produce traffic since startup",
+    batches ? `${count(forwarded(batches), "batch", "batches")} forwarded, ${number(batches.refused)} refused` : null,
+    batches || isOwnTopic(topic) ? null : "no produce traffic since startup",
     batches?.offloaded ? `${number(batches.offloaded)} forwarded with offloaded values` : null,
     batches?.diverted ? `${number(batches.diverted)} delivered with their oversized records diverted` : null,
     batches?.observed ? `${number(batches.observed)} forwarded over a limit` : null,
   ].filter(Boolean);
   return el("p", { class: "facts" },
     words.join(" · "), " · ",
-    link(`explain?topic=${encodeURIComponent(topic.topic)}`, {}, "Check a record size"), whose(topic));
+    link(address("explain", { topic: topic.topic }), { class: "unbroken" }, "Check a record size"), whose(topic));
 }
 
 /** States the largest record, which compression hides in the chart of batches. */
-function largestRecord(topic) {
-  const largest = measured(topic.largest, "record");
-  if (largest === null) return null;
-  return el("p", { class: "facts" }, `Largest record forwarded since startup: ${largestText({ largest, isLowerBound: isLowerBound(topic, "record") })} bytes.`);
+function largestLine(record) {
+  if (record.largest === null) return null;
+  return el("p", { class: "facts" }, `Largest record forwarded since startup: ${largestText(record)} bytes.`,
+    record.countsTickets ? " Here and in the gates and the chart, an offloaded record counts as the size of its ticket. The senders’ sizes are the original ones." : null);
 }
-
-const divertedHint = (name) => el("p", {},
-  "Consumers of this topic do not receive diverted records. List them with ", el("code", {}, `sizegate divert list ${name} -c FILE`),
-  ". Send them back with ", el("code", {}, `sizegate divert redrive ${name} --exceed-rule --apply -c FILE`), ".");
 
 function gateTable(topic, nearShare) {
   const rows = gates(topic, nearShare).map((gate) => ({
@@ -103,12 +105,17 @@ function gateTable(topic, nearShare) {
   return table("Gates of this topic", ["Gate", "Limit (bytes)", { label: "Largest forwarded since startup", kind: "num" }, { label: "Share of limit", kind: "half" }, { label: "Near or over limit", kind: "num" }], rows);
 }
 
+/** The distribution that shows a gate best, if the gate has none of its own. */
+const CHARTED_AS = { key: "record", value: "record", headers: "record", ratio: "uncompressed", codec: "uncompressed" };
+
 function chart(topic, sizes, refusals, here, params, width) {
+  if (!sizes && isOwnTopic(topic)) return el("p", { class: "empty" }, "sizegate measures only what producers send, and not its own writes to this topic.");
   if (!sizes) return el("p", { class: "empty" }, "No sizes are recorded. The topic has had no produce traffic through sizegate, or it has no per-topic metrics (see telemetry.topics).");
   // Observed batches and those that the broker refused were forwarded, so `sizes` already counts them.
   const refused = refusals.filter((refusal) => refusal.refused_by === "sizegate" && refusal.error_code !== 0);
-  // By default, chart the gate of the most recent refusal.
-  const chosen = [params.get("of"), refused[0]?.gate, "batch"].find((gate) => Object.hasOwn(MEASURES, gate ?? ""));
+  // By default, chart the gate that was exceeded last, whatever the rule then did.
+  const exceeded = [...refusals, ...topic.gates.filter(({ violations }) => violations)].map(({ gate }) => CHARTED_AS[gate] ?? gate);
+  const chosen = [params.get("of"), ...exceeded, "batch"].find((gate) => Object.hasOwn(MEASURES, gate ?? ""));
   const choice = (gate) => el("li", {}, link(`${here}?of=${gate}`, { "aria-current": gate === chosen ? "true" : null }, MEASURES[gate]));
   return [
     el("ul", { class: "choices", "aria-label": "Size to chart" }, Object.keys(MEASURES).map(choice)),
@@ -121,8 +128,8 @@ function chart(topic, sizes, refusals, here, params, width) {
 function last(refusals, name) {
   if (!refusals.length) return el("p", { class: "empty" }, "No recent refusal is for this topic.");
   return [
-    el("ol", { class: "refusals" }, refusals.slice(0, REFUSALS).map(entry)),
-    refusals.length > REFUSALS ? el("p", {}, link(`refusals?topic=${encodeURIComponent(name)}`, {}, "All refusals for this topic")) : null,
+    cards(refusals.slice(0, REFUSALS), name),
+    refusals.length > REFUSALS ? el("p", {}, link(address("refusals", { topic: name }), {}, "All refusals for this topic")) : null,
   ];
 }
 

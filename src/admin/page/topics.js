@@ -1,15 +1,18 @@
 // All topics: limits in force, where each comes from, how near. What needs attention comes first.
 
+import { address } from "./address.js";
+import { gateLine, gates, largestRecord } from "./bars.js";
+import { role } from "./counterparts.js";
 import { el, link, table } from "./dom.js";
-import { gateLine, gates } from "./bars.js";
+import { filters, input, labelled, select } from "./fields.js";
 import { isProbe } from "./harm.js";
 import { now } from "./recent.js";
 import { whose } from "./replicas.js";
-import { count, forwarded, number } from "./words.js";
+import { count, forwarded, number, size } from "./words.js";
 
 export const label = "Topics";
 export const title = () => "Topics";
-export const asks = () => ({ topics: "/api/v1/topics" });
+export const asks = () => ({ topics: "topics" });
 
 const PAGE = 50;
 const SHOWN = {
@@ -19,34 +22,18 @@ const SHOWN = {
   refused: "With refusals",
   ruled: "Matched by a rule",
 };
-const ORDERS = { "": "Most urgent", name: "Name", batches: "Most batches" };
+const ORDERS = { "": "Most urgent", name: "Name", size: "Largest record", batches: "Most batches" };
 
-export function toolbar(params, choose) {
-  const filter = el("input", { id: "filter", type: "search", value: params.get("q") ?? "", autocomplete: "off", spellcheck: "false" });
-  filter.addEventListener("input", () => choose({ q: filter.value.trim(), page: null }));
-  const select = (id, words, options, key) => {
-    const chosen = params.get(key) ?? "";
-    const node = el("select", { id }, Object.entries(options).map(([value, text]) =>
-      el("option", { value, selected: value === chosen }, text)));
-    node.addEventListener("change", () => choose({ [key]: node.value, page: null }));
-    return el("p", {}, el("label", { for: id }, words), node);
-  };
-  return el("div", { class: "toolbar", role: "search", "aria-label": "Topics" },
-    el("p", { class: "wide" }, el("label", { for: "filter" }, "Filter by name"), filter),
-    select("shown", "Show", SHOWN, "show"),
-    select("order", "Sort by", ORDERS, "order"));
-}
+export const toolbar = ({ choose }) => filters("Topics", choose,
+  labelled("Filter by name", input("q", { type: "search" }), { isWide: true }),
+  labelled("Show", select("show", SHOWN)),
+  labelled("Sort by", select("order", ORDERS)));
 
-/** The address changed (back, a link): the fields follow, unless someone is typing there. */
-export function follow(params) {
-  for (const [id, key] of [["filter", "q"], ["shown", "show"], ["order", "order"]]) {
-    const field = document.getElementById(id);
-    if (field && field !== document.activeElement) field.value = params.get(key) ?? "";
-  }
-}
+/** Returns the top of the list if the reader has turned the page. */
+export const follow = ({ params, before, region }) => (before && params.has("page") ? region.querySelector("[role=status]") : null);
 
 export function body({ topics, state }, { params }) {
-  const nearShare = state.status?.near_limit ?? 0.8;
+  const nearShare = state.status?.near_limit ?? 1;
   const blocked = new Set(state.claims?.held.map(({ topic }) => topic));
   const losses = now(state.recent).filter((group) => !group.is_observed && (group.producer_stops || group.collateral_records));
   // A topic's most harmful group comes last, so its position is the one that the map keeps.
@@ -58,14 +45,23 @@ export function body({ topics, state }, { params }) {
   const shown = found.slice((page - 1) * PAGE, page * PAGE);
   const rows = shown.map((topic) => ({ key: topic.topic, cells: cells(topic, nearShare) }));
   return [
-    el("p", { role: "status", class: "quiet" },
+    el("p", { role: "status", class: "quiet", tabindex: -1 },
       found.length === all.length ? count(all.length, "topic") : `${number(found.length)} of ${count(all.length, "topic")}`,
       pages > 1 ? `, showing ${number((page - 1) * PAGE + 1)} to ${number((page - 1) * PAGE + shown.length)}` : ""),
     rows.length
-      ? table("Topics", ["Topic", { label: "Largest size forwarded since startup, as a share of each limit", kind: "grow" }, { label: "Forwarded batches", kind: "num" }, { label: "Refused batches", kind: "num" }], rows)
-      : el("p", { class: "empty" }, all.length ? "No topics match." : "No topics have been loaded yet."),
+      ? table("Topics", ["Topic", { label: "Largest size forwarded since startup, as a share of each limit", kind: "grow" },
+        { label: "Largest record", kind: "num" }, { label: "Forwarded batches", kind: "num" }, { label: "Refused batches", kind: "num" }], rows)
+      : el("p", { class: "empty" }, all.length ? noMatch(params.get("q")) : "No topics have been loaded yet."),
     pages > 1 ? pager(page, pages, params) : null,
   ];
+}
+
+/** The name may be that of a partition, a client or a refusal. */
+const noMatch = (words) => ["No topics match.", words ? [" ", link(address("refusals", { topic: words }), {}, `Search the refusals for “${words}”`)] : null];
+
+function largestCell({ largest, isLowerBound, countsTickets }) {
+  if (largest === null) return el("span", { class: "quiet" }, "not measured");
+  return [isLowerBound ? "at least " : "", el("span", { class: "unbroken" }, size(largest)), countsTickets ? el("span", { class: "quiet block" }, "after offloading") : null];
 }
 
 function cells(topic, nearShare) {
@@ -74,10 +70,12 @@ function cells(topic, nearShare) {
   return [
     [link(`topics/${encodeURIComponent(topic.topic)}`, { class: "name" }, topic.topic),
       topic.isBlocked ? el("span", { class: "overtext block" }, "a partition is blocked") : null,
-      topic.rule ? el("span", { class: "quiet block" }, `rule “${topic.rule}”`, topic.action === "reject" ? "" : `, ${topic.action}`) : null, whose(topic)],
+      topic.rule ? el("span", { class: "quiet block" }, `rule “${topic.rule}”`, topic.action === "reject" ? "" : `, ${topic.action}`) : null,
+      role(topic), whose(topic)],
     topic.gates.length
       ? el("ul", { class: "gates" }, topic.gates.map((gate) => gateLine(gate, nearShare)))
       : el("span", { class: "quiet" }, "No limit is known. The broker enforces its own limit."),
+    largestCell(largestRecord(topic)),
     [batches ? number(forwarded(batches)) : el("span", { class: "quiet" }, "0"),
       batches?.diverted ? el("span", { class: "neartext block" }, `${number(batches.diverted)} with diversions`) : null],
     [el("span", { class: batches?.refused ? "overtext" : "quiet" }, number(batches?.refused ?? 0)),
@@ -104,11 +102,12 @@ function matches(params) {
 
 function order(by) {
   const byName = (a, b) => (a.topic < b.topic ? -1 : a.topic > b.topic ? 1 : 0);
-  const number = {
-    name: () => 0,
-    batches: (topic) => (topic.batches ? forwarded(topic.batches) : -1),
-  }[by] ?? urgency;
-  return (a, b) => number(b) - number(a) || byName(a, b);
+  const rank = new Map([
+    ["name", () => 0],
+    ["size", (topic) => largestRecord(topic).largest ?? -1],
+    ["batches", (topic) => (topic.batches ? forwarded(topic.batches) : -1)],
+  ]).get(by) ?? urgency;
+  return (a, b) => rank(b) - rank(a) || byName(a, b);
 }
 
 /** Ranks blocked topics first, then by recently lost records, refusals and the nearest gate. Idle and scratch topics come last. */
@@ -121,11 +120,7 @@ function urgency(topic) {
 }
 
 function pager(page, pages, params) {
-  const to = (number) => {
-    const next = new URLSearchParams(params);
-    next.set("page", number);
-    return `topics?${next}`;
-  };
+  const to = (number) => address("topics", { ...Object.fromEntries(params), page: number });
   const step = (words, number, isThere) =>
     isThere ? link(to(number), { class: "button" }, words) : el("span", { class: "button off", "aria-disabled": "true" }, words);
   return el("nav", { class: "pager", "aria-label": "Pages" },

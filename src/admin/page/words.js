@@ -19,15 +19,12 @@ export function size(n) {
 /** A limit: the gate `ratio` has no unit. */
 export const limitText = (gate, n) => (gate === "ratio" ? `${number(n)}:1` : size(n));
 
-/** `64KiB`, `1 MiB`, `70000`, `1MB` as bytes; NaN otherwise. A comma only groups a whole number of bytes, as in `70,000`. */
-export function parseSize(text) {
-  const match = /^\s*(\d[\d_]*(?:\.\d+)?)\s*(B|[KMG]i?B?)?\s*$/i.exec(text) ?? /^\s*([1-9]\d{0,2}(?:,\d{3})+)\s*(B)?\s*$/i.exec(text);
-  if (!match) return NaN;
-  const unit = (match[2] ?? "B").toUpperCase();
-  const base = unit.includes("I") || unit.length === 1 ? 1024 : 1000;
-  const power = { B: 0, K: 1, M: 2, G: 3 }[unit[0]];
-  return Math.round(Number(match[1].replace(/[_,]/g, "")) * (power ? base ** power : 1));
-}
+/**
+ * Turns one of the server's error messages into a sentence. The product's name stays in lower case.
+ * @param {string} message
+ * @returns {string}
+ */
+export const sentence = (message) => message.replace(/^(?!sizegate)[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()).replace(/[^.?]$/, "$&.");
 
 export function ago(seconds) {
   if (seconds < 1) return "just now";
@@ -65,11 +62,8 @@ export const GATES = {
   config: "Topic configuration that a request sets",
 };
 
-/** Returns whether a limit on batches applies to each record instead, because a dead letter is one record. */
-export const isPerRecord = ({ gate, source }) => source === "family" && (gate === "batch" || gate === "uncompressed");
-
-/** Returns the words that precede the source of such a limit. */
-export const scopeText = (limit) => (isPerRecord(limit) ? "per record, " : "");
+/** Returns the words that precede the source of a limit on batches that applies to each record instead. */
+export const scopeText = (limit) => (limit.is_per_record ? "per record, " : "");
 
 /** Where a limit comes from, in a word. */
 export function sourceWord({ source, name }) {

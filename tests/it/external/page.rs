@@ -8,6 +8,7 @@ mod harm;
 mod lingering;
 mod sampling;
 mod verdicts;
+mod workflows;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -157,7 +157,8 @@ fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let dir = tempfile::tempdir().unwrap();
     let mut peer = with_token(kafka, &write_token(dir.path(), "peer", TOKEN)).start();
-    let sizegate = with_token(kafka, &write_token(dir.path(), "own", TOKEN))
+    let own_token = write_token(dir.path(), "own", TOKEN);
+    let sizegate = with_token(kafka, &own_token)
         .env("SIZEGATE__ADMIN__PEERS", &peer.admin().to_string())
         .start();
     let peer_status = || {
@@ -172,11 +173,15 @@ fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
         .arg("url", format!("http://{}", sizegate.admin()))
         .arg("phase", "token")
         .arg("token", TOKEN)
+        .arg("file", own_token.display())
         .run();
-    assert_eq!(browser.lines.len(), 3, "{:?}", browser.lines);
+    assert_eq!(browser.lines.len(), 4, "{:?}", browser.lines);
     for line in &browser.lines {
         assert!(line.get("error").is_none(), "{line}");
     }
+    eventually(HANG_TIMEOUT, "the script has restored the token", || {
+        (peer_status()["mode"] == "enforce").then_some(())
+    });
 
     write_token(dir.path(), "peer", ROTATED);
     peer.process().signal("HUP");

@@ -38,12 +38,13 @@ fn rows<'a>(body: &'a Value, list: &str, topic: &str) -> Vec<&'a Value> {
 }
 
 /// Opens the admin page in a browser, and asserts that every check of this `phase` passes.
-fn look(sizegate: &Sizegate, topic: &str, phase: &str, gone: &str) {
+fn look(sizegate: &Sizegate, topic: &str, phase: &str, gone: &str, id: &str) {
     let output = Program::browser("replicas.mjs")
         .arg("url", format!("http://{}", sizegate.admin()))
         .arg("topic", topic)
         .arg("phase", phase)
         .arg("gone", gone)
+        .arg("id", id)
         .run();
     for line in &output.lines {
         assert!(line.get("error").is_none(), "{line}");
@@ -113,7 +114,7 @@ fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
     // Without `peers=1`, the response covers only this replica.
     let own = here.json("/api/v1/refusals/recent");
     assert_eq!(rows(&own, "groups", &topic.name)[0]["last_hour"], 2);
-    look(&here, &topic.name, "together", "");
+    look(&here, &topic.name, "together", "", id);
 
     there.process().signal("KILL");
     let gone = there.admin().to_string();
@@ -124,5 +125,5 @@ fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
     assert_eq!(status["replicas"][1]["address"], gone.as_str(), "{status}");
     let recent = here.json("/api/v1/refusals/recent?peers=1");
     assert_eq!(rows(&recent, "groups", &topic.name)[0]["last_hour"], 2);
-    look(&here, &topic.name, "killed", &gone);
+    look(&here, &topic.name, "killed", &gone, id);
 }

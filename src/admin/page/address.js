@@ -1,0 +1,88 @@
+// The address, which holds every choice of the reader (`#/topics?q=orders`), and the reader's position at each address in the history.
+
+/**
+ * @typedef {object} Place
+ * @property {string} section
+ * @property {string} name The topic or refusal within the section, or an empty string.
+ * @property {URLSearchParams} params
+ */
+
+/**
+ * @typedef {object} Position
+ * @property {number} top The scroll offset.
+ * @property {string | null} href The target of the link that has the focus.
+ * @property {number} nth The link's index among the view's links with that target.
+ */
+
+/** Browsers limit how often a page may change its history, so a position is saved only once scrolling has stopped. */
+const SCROLL_PAUSE_MS = 150;
+
+/** @returns {Place} */
+export function place() {
+  const [, path = "", query = ""] = /^#?\/?([^?]*)\??(.*)$/.exec(location.hash) ?? [];
+  const [section = "", ...rest] = path.split("/").filter(Boolean);
+  let name = "";
+  try {
+    name = decodeURIComponent(rest.join("/"));
+  } catch {
+    // A mangled address names nothing.
+  }
+  return { section, name, params: new URLSearchParams(query) };
+}
+
+/**
+ * Returns the address of a view without its `#/`. Empty choices are left out.
+ * @param {string} path
+ * @param {Record<string, string | number | null | undefined>} choices
+ * @returns {string}
+ */
+export function address(path, choices) {
+  const query = new URLSearchParams(Object.entries(choices).filter(([, value]) => value).map(([key, value]) => [key, String(value)]));
+  return query.size ? `${path}?${query}` : path;
+}
+
+/**
+ * @param {string | null} href
+ * @returns {HTMLAnchorElement[]}
+ */
+const linksTo = (href) => [...document.querySelectorAll("a")].filter((link) => link.getAttribute("href") === href && !link.closest("header"));
+
+let timer = 0;
+
+/**
+ * Stores the reader's position in the current entry of the history, which a reload also keeps.
+ * @returns {void}
+ */
+export function savePosition() {
+  clearTimeout(timer);
+  const href = document.activeElement?.getAttribute("href") ?? null;
+  const nth = linksTo(href).findIndex((link) => link === document.activeElement);
+  history.replaceState({ top: scrollY, href, nth }, "");
+}
+
+/**
+ * Returns the position at which the reader left the current entry, or null if the entry is new.
+ * @returns {Position | null}
+ */
+export function savedPosition() {
+  clearTimeout(timer);
+  return history.state;
+}
+
+/**
+ * @param {Position} position
+ * @returns {void}
+ */
+export function restorePosition({ top, href, nth }) {
+  linksTo(href)[nth]?.focus({ preventScroll: true });
+  scrollTo(0, top);
+}
+
+// The browser would restore the position before the view has its data.
+history.scrollRestoration = "manual";
+addEventListener("scroll", () => {
+  clearTimeout(timer);
+  // A view that is still loading is too short for its position.
+  if (!document.querySelector("[aria-busy=true]")) timer = setTimeout(savePosition, SCROLL_PAUSE_MS);
+});
+addEventListener("click", savePosition);

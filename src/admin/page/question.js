@@ -1,0 +1,83 @@
+// The form of the Explain tab. It sends what was typed, and the server reads and validates it.
+
+import { address } from "./address.js";
+import { Failure, get, post } from "./ask.js";
+import { el, prose, show } from "./dom.js";
+import { input, labelled, select } from "./fields.js";
+import { sentence } from "./words.js";
+
+/** The name, label and hint of each of the record's fields. */
+const RECORD = /** @type {const} */ ([
+  ["value_bytes", "Value", "Such as 70000, 64KiB or 1.5 MiB"],
+  ["key_bytes", "Key", "Default: no key"],
+  ["headers_bytes", "Headers", "Total of all names and values"],
+  ["compressed_bytes", "Compressed batch", "Leave empty if uncompressed"],
+  ["records", "Records in the batch", "Default: 1"],
+]);
+
+/** The values of the list "Idempotence". The server rejects any other that an address has. */
+const IDEMPOTENT = new Map([["", null], ["true", true], ["false", false]]);
+
+/**
+ * @param {string} legend
+ * @param {unknown[]} fields
+ * @returns {Element}
+ */
+const group = (legend, ...fields) => el("fieldset", {}, el("legend", {}, legend), fields);
+
+/**
+ * @param {Element} status The place for a few words on the answer's state.
+ * @returns {Element}
+ */
+export function questionForm(status) {
+  const topics = el("datalist", { id: "topics" });
+  get("topics").then((/** @type {{ topics?: { topic: string }[] }} */ response) =>
+    show(topics, response.topics?.map(({ topic }) => el("option", { value: topic }))));
+  const clients = document.body.dataset.clients?.split(" ") ?? [];
+  return el("form", { class: "form" },
+    labelled("Error message", el("textarea", { id: "error", name: "error", rows: 3, spellcheck: "false" }),
+      { hint: "Optional: paste an exception, stack trace or log line. The fields below add what it lacks.", isWide: true }),
+    labelled("Topic", input("topic", { list: "topics" }), { isWide: true }), topics,
+    group("Record", RECORD.map(([name, label, hint]) => labelled(label, input(name), { hint }))),
+    group("Producer",
+      labelled("Client library", select("client", { "": "Automatic", ...Object.fromEntries(clients.map((name) => [name, name])) }),
+        { hint: "From the error or the client ID, otherwise java" }),
+      labelled("Idempotence", select("idempotent", { "": "Default", true: "On", false: "Off" }), { hint: "Decides whether a record can be diverted" }),
+      labelled("max.request.size", input("max_request_size"), { hint: "Or the library’s equivalent" }),
+      labelled("Client ID", input("client_id"), { hint: "The producer’s client.id" }),
+      labelled("Principal", input("principal"), { hint: "For rules that name users" }),
+      labelled("Software", input("software"), { hint: "Name/version, for rules that name it" })),
+    el("p", { class: "wide" }, el("button", { type: "submit", class: "primary" }, "Explain"), status));
+}
+
+/**
+ * Sends the form's values to `diagnose` if they include an error message, and otherwise to `explain`.
+ * @param {Record<string, string>} fields
+ * @returns {Promise<any>} The response's JSON, or a `Failure`.
+ */
+export function send({ error, topic, idempotent, principal, software, ...rest }) {
+  const question = { topic, ...Object.fromEntries(Object.entries(rest).filter(([, value]) => value)) };
+  const producer = JSON.stringify({ idempotent: IDEMPOTENT.has(idempotent) ? IDEMPOTENT.get(idempotent) : idempotent, principal: principal || null, software: software || null });
+  return error ? post(address("diagnose", { producer }), { error, question }) : post(address("explain", { producer }), question);
+}
+
+/**
+ * Shows a failure at the field that it blames, and clears the previous one.
+ * @param {Element} form
+ * @param {unknown} response
+ * @returns {Element | null} The field, or null if the response blames none.
+ */
+export function markField(form, response) {
+  form.querySelector("#wrong")?.remove();
+  const previous = form.querySelector("[aria-invalid]");
+  for (const name of ["aria-invalid", "aria-errormessage"]) previous?.removeAttribute(name);
+  if (!(response instanceof Failure) || !response.field) return null;
+  const field = form.querySelector(`#${CSS.escape(response.field)}`);
+  if (!field) return null;
+  const label = form.querySelector(`label[for=${field.id}]`)?.textContent ?? "";
+  const message = response.message.startsWith(field.id) ? label + response.message.slice(field.id.length) : response.message;
+  field.setAttribute("aria-invalid", "true");
+  field.setAttribute("aria-errormessage", "wrong");
+  field.after(el("span", { id: "wrong", class: "wrong", role: "alert" }, prose(sentence(message))));
+  return field;
+}
