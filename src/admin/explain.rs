@@ -12,6 +12,7 @@ use axum::routing::{MethodRouter, post};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
 use sizegate_policy::explain::{
     self, Answer, BadQuestion, Diagnosis, NOT_RECOGNISED, Producer, Question,
@@ -89,11 +90,13 @@ impl IntoResponse for Unanswered {
     }
 }
 
-type Body = Result<Json<Value>, JsonRejection>;
+/// A body stays text until its request has a permit, because a `Value` can take many times as much memory.
+type Body = Result<Json<Box<RawValue>>, JsonRejection>;
 
 /// Reads a request's body. It is parsed as JSON first, so that the error for a field has no line and column.
 fn read<T: DeserializeOwned>(body: Body, max_body_bytes: usize) -> Result<T, Unanswered> {
-    let Json(json) = body.map_err(|rejection| {
+    let parsed = body.and_then(|Json(text)| Json::<Value>::from_bytes(text.get().as_bytes()));
+    let Json(json) = parsed.map_err(|rejection| {
         let error = match rejection.status() {
             StatusCode::PAYLOAD_TOO_LARGE => {
                 format!("the request's body exceeds the limit of {max_body_bytes} bytes")
