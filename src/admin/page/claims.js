@@ -1,6 +1,6 @@
 // The claim check: what went to the object store and came back, what is lost or waits, how the store fares.
 
-import { el, link, table } from "./dom.js";
+import { el, link, table, topicLink } from "./dom.js";
 import { copyable } from "./copy.js";
 import { whose } from "./replicas.js";
 import { ago, count, number, size } from "./words.js";
@@ -19,7 +19,6 @@ const sum = (counts) => Object.values(counts).reduce((all, n) => all + n, 0);
 const byClass = (counts) => Object.entries(counts).map(([word, n]) => `${number(n)} ${word === "there" ? "already stored" : word}`).join(", ");
 const fellBack = (claims) => claims.topics.filter((topic) => sum(topic.fallback_records) > 0);
 const failing = (claims) => claims.store.filter((operation) => operation.failing);
-const topicLink = (name, ...more) => link(`topics/${encodeURIComponent(name)}`, { class: "name" }, name, ...more);
 const lasting = (seconds) => ago(seconds).replace(" ago", "").replace("just now", "under 1 s");
 
 /** What of it needs attention: class, what it is, words. */
@@ -91,7 +90,7 @@ function topics(claims) {
   const rows = claims.topics.map((topic) => ({
     key: topic.topic,
     cells: [
-      [topicLink(topic.topic), whose(topic)],
+      [topicLink(topic.topic, { class: "name" }), whose(topic)],
       [number(topic.offloaded_records), el("span", { class: "quiet block" }, size(topic.offloaded_bytes))],
       topic.offloaded_bytes && topic.log_bytes !== null ? size(topic.log_bytes) : el("span", { class: "quiet" }, "–"),
       [number(topic.redeemed_records), el("span", { class: "quiet block" }, size(topic.redeemed_bytes))],
@@ -107,7 +106,7 @@ function topics(claims) {
 function held(claims, command) {
   const rows = claims.held.map((held) => ({
     key: `${held.topic} ${held.partition} ${held.offset}`,
-    cells: [[topicLink(held.topic, `-${held.partition}`), whose(held)], number(held.offset), el("span", { class: "overtext" }, lasting(held.seconds)),
+    cells: [[topicLink(held.topic, { class: "name" }, `-${held.partition}`), whose(held)], number(held.offset), el("span", { class: "overtext" }, lasting(held.seconds)),
       command(`inspect ${held.topic} ${held.partition} ${held.offset}`)],
   }));
   return [["Partition", { label: "Offset", kind: "num" }, { label: "Blocked for", kind: "num" }, { label: "Inspect the ticket", kind: "third" }], rows];
@@ -116,7 +115,7 @@ function held(claims, command) {
 function fallback(claims, command) {
   const rows = fellBack(claims).map((topic) => ({
     key: topic.topic,
-    cells: [topicLink(topic.topic), byClass(topic.fallback_records), topic.fallback_age_seconds === null ? "" : ago(topic.fallback_age_seconds),
+    cells: [topicLink(topic.topic, { class: "name" }), byClass(topic.fallback_records), topic.fallback_age_seconds === null ? "" : ago(topic.fallback_age_seconds),
       [command(`fallback ${topic.topic}`), command(`redrive ${topic.topic}`)]],
   }));
   return [["Topic", "Records by cause", { label: "Latest", kind: "num" }, { label: "List or redrive the records", kind: "third" }], rows];

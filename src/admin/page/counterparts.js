@@ -1,7 +1,7 @@
 // Says where a topic's large records go, and whose records a side topic or a fallback topic receives.
 
 import { copyable } from "./copy.js";
-import { el, link } from "./dom.js";
+import { el, link, topicLink } from "./dom.js";
 import { count, number, size } from "./words.js";
 
 /**
@@ -26,7 +26,7 @@ const MAX_NAMED = 10;
  * @returns {unknown[]}
  */
 const links = (names, most = MAX_NAMED) => [
-  names.slice(0, most).map((name, i) => [i ? ", " : "", link(`topics/${encodeURIComponent(name)}`, {}, name)]),
+  names.slice(0, most).map((name, i) => [i ? ", " : "", topicLink(name)]),
   names.length > most ? ` and ${number(names.length - most)} more` : null,
 ];
 

@@ -27,6 +27,15 @@ export function link(hash, attributes, ...children) {
   return node;
 }
 
+/**
+ * Returns a link to a topic's page, which shows the topic's name and then `more`.
+ * @param {string} name
+ * @param {Record<string, unknown>} [attributes]
+ * @param {unknown[]} more
+ * @returns {Element}
+ */
+export const topicLink = (name, attributes, ...more) => link(`topics/${encodeURIComponent(name)}`, attributes, name, ...more);
+
 /** Renders a message from the server. Spans in backticks become code, and `plain` renders the rest. */
 export function prose(text, plain = (part) => part) {
   return text.split(/`([^`\n]+)`/).map((part, i) => (i % 2 === 0 ? plain(part) : el("code", {}, part)));

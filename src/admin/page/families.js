@@ -1,6 +1,6 @@
 // Main topics with their retry and dead-letter topics, and where one of these could not take what the main one took.
 
-import { el, link, prose, table } from "./dom.js";
+import { el, prose, table, topicLink } from "./dom.js";
 import { copyable } from "./copy.js";
 import { count, number, size } from "./words.js";
 
@@ -43,8 +43,6 @@ export function body({ families }) {
     all.map((family) => el("section", { "data-key": family.main }, el("h2", {}, topicLink(family.main)), one(family))),
   ];
 }
-
-const topicLink = (name) => link(`topics/${encodeURIComponent(name)}`, {}, name);
 
 function one(family) {
   const rows = family.members.map((member) => ({
