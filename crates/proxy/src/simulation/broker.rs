@@ -3,6 +3,7 @@
 //! Like Kafka, a broker handles one request at a time on each connection. It reads the next request only after it has sent
 //! the response and any throttle time has passed.
 
+mod configs;
 mod data;
 mod fetch;
 mod log;
@@ -180,7 +181,8 @@ impl Cluster {
             FaultKind::Slow { .. }
             | FaultKind::Errors
             | FaultKind::ErrorsAfterAppend { .. }
-            | FaultKind::NoConfigs => {
+            | FaultKind::NoConfigs
+            | FaultKind::SlowConfigs { .. } => {
                 return;
             }
             FaultKind::MoveLeaders => {
@@ -337,14 +339,16 @@ impl Cluster {
                 0,
             );
         }
-        if !matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch) {
-            return (0, 0);
-        }
+        let has_records = matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch);
         let delays = self.faults(request.broker).map(|fault| match fault {
-            FaultKind::Slow { delay_ms } => delay_ms,
+            FaultKind::Slow { delay_ms } if has_records => delay_ms,
+            FaultKind::SlowConfigs { delay_ms } if api == ApiKey::DescribeConfigs => delay_ms,
             _ => 0,
         });
         let delay_ms = delays.max().unwrap_or(0);
+        if !has_records {
+            return (delay_ms, 0);
+        }
         let left_ms = FAULTS_END.saturating_sub(self.world.now());
         let time_at = |rate: usize| left_ms.min((request.frame_bytes * 1000 / rate) as u64);
         match request
@@ -380,9 +384,7 @@ impl Cluster {
                 ApiKey::JoinGroup => request.respond(&JoinGroupResponse::default()),
                 ApiKey::ApiVersions => request.respond(&metadata::api_versions()),
                 ApiKey::Metadata => request.respond(&self.metadata(&request.decode())),
-                ApiKey::DescribeConfigs => {
-                    request.respond(&self.describe_configs(request.broker, &request.decode()))
-                }
+                ApiKey::DescribeConfigs => request.respond(&self.describe_configs(request)),
                 ApiKey::InitProducerId => {
                     let id = ProducerId(self.producers.lock().next_id());
                     request.respond(&InitProducerIdResponse::default().with_producer_id(id))

@@ -8,6 +8,7 @@ mod bounds;
 mod enforcement;
 mod fairness;
 mod isolation;
+mod lifetimes;
 mod overtaking;
 mod pressure;
 mod progress;
@@ -28,7 +29,7 @@ use super::time::{Time, overlap};
 /// A function that checks one property and reports each violation.
 type Check = fn(&Run<'_>, &mut Vec<Finding>);
 
-const CHECKS: [(&str, Check); 29] = [
+const CHECKS: [(&str, Check); 33] = [
     ("accounting: protocol", accounting::peers_see_valid_messages),
     (
         "accounting: acknowledged",
@@ -72,6 +73,13 @@ const CHECKS: [(&str, Check); 29] = [
         "rewriting: retries",
         rewriting::only_faults_cause_retriable_errors,
     ),
+    ("lifetimes: objects", lifetimes::no_object_expires_early),
+    (
+        "lifetimes: diverting",
+        lifetimes::no_compacted_record_is_diverted,
+    ),
+    ("lifetimes: members", lifetimes::members_are_not_refused),
+    ("lifetimes: refusals", lifetimes::safe_values_are_offloaded),
     ("isolation", isolation::healthy_requests_are_not_delayed),
     (
         "isolation: consumers",
@@ -194,9 +202,11 @@ impl Run<'_> {
         period: RangeInclusive<Time>,
     ) -> impl Iterator<Item = FaultKind> {
         let faults = self.scenario.faults.iter().filter(move |fault| {
-            // Extend a `Slow` fault by its delay, because a request that is read just before the fault ends is delayed in full.
+            // Extend a slow period by its delay, because a request that is read just before the fault ends is delayed in full.
             let end = match fault.kind {
-                FaultKind::Slow { delay_ms } => fault.period.end() + delay_ms,
+                FaultKind::Slow { delay_ms } | FaultKind::SlowConfigs { delay_ms } => {
+                    fault.period.end() + delay_ms
+                }
                 _ => *fault.period.end(),
             };
             broker.is_none_or(|broker| broker == fault.broker)

@@ -1,6 +1,7 @@
 //! Runs all checks on scenarios that are generated from seeds.
 
 mod claims;
+mod lifetimes;
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -103,6 +104,7 @@ fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, 
             let report = check(&scenario, &history);
             let (failed, covered) = &mut *results.lock();
             covered.extend(outcomes(&history).chain(claims::outcomes(&history)));
+            covered.extend(lifetimes::outcomes(&scenario, &history));
             if runs == 1 {
                 history
                     .timeline

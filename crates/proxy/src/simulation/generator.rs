@@ -5,12 +5,14 @@
 //! independently chosen times would rarely overlap.
 
 mod claims;
+mod lifetimes;
 mod rewriting;
 mod workload;
 
 use sizegate_test_support::Random;
 
 pub(super) use self::claims::generate_claims;
+pub(super) use self::lifetimes::generate_lifetimes;
 pub(super) use self::rewriting::{generate_placeholders, generate_rewrites};
 use self::workload::Workload;
 use super::network::Path;

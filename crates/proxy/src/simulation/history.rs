@@ -30,6 +30,7 @@ pub(super) struct History {
     /// The records of each partition, in offset order. Fallback topics are omitted.
     pub logs: BTreeMap<Partition, Vec<RecordId>>,
     pub claims: ClaimHistory,
+    pub descriptions: Vec<Description>,
     pub drains: Vec<Drain>,
     /// The times at which the scenario's reloads took effect. A reload that is due during a drain waits until the drain ends.
     pub reloads: Vec<Time>,
@@ -149,6 +150,14 @@ pub(super) struct Append {
     pub wire_bytes: usize,
     /// The broker's error code, which is 0 for an acknowledgement.
     pub error_code: i16,
+}
+
+/// A broker's answer with a topic's settings.
+#[derive(Debug, Clone)]
+pub(super) struct Description {
+    pub topic: String,
+    /// The period from the proxy's request until the answer.
+    pub period: RangeInclusive<Time>,
 }
 
 /// An error that a client received for a batch.

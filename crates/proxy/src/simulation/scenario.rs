@@ -3,6 +3,7 @@
 //! A scenario is plain data. The generator derives one from a seed, and scripted tests define one explicitly.
 
 pub(super) mod claims;
+pub(super) mod lifetimes;
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -14,6 +15,7 @@ use sizegate_protocol::error_code::{
 use sizegate_protocol::vocabulary::Codec;
 
 use self::claims::{ClaimPlan, ConsumerPlan, OFFLOADED_TOPICS, THRESHOLD_BYTES};
+use self::lifetimes::{LifetimePlan, MEMBERS};
 use super::network::Path;
 use super::rules::Rules;
 use super::time::{Time, seconds};
@@ -94,6 +96,7 @@ pub(super) struct Scenario {
     pub operations: Vec<(Time, Operation)>,
     /// The claim check, if the proxy has one. The brokers then serve what was produced.
     pub claims: Option<ClaimPlan>,
+    pub lifetimes: LifetimePlan,
 }
 
 impl Scenario {
@@ -108,6 +111,7 @@ impl Scenario {
             faults: Vec::new(),
             operations: Vec::new(),
             claims: None,
+            lifetimes: LifetimePlan::default(),
         }
     }
 
@@ -152,6 +156,7 @@ impl fmt::Display for Scenario {
         )?;
         write!(f, "{}", self.rules)?;
         self.claims.iter().try_for_each(|claims| claims.fmt(f))?;
+        self.lifetimes.fmt(f)?;
         let mut first = 0;
         for same in self.clients.chunk_by(|a, b| a.to_string() == b.to_string()) {
             writeln!(f, "clients {first}-{}: {}", first + same.len() - 1, same[0])?;
@@ -188,6 +193,8 @@ pub(super) enum FaultKind {
     ErrorsAfterAppend { code: i16 },
     /// DescribeConfigs fails with `REQUEST_TIMED_OUT (7)`.
     NoConfigs,
+    /// Each DescribeConfigs request takes `delay_ms`.
+    SlowConfigs { delay_ms: u64 },
     /// The next broker becomes the leader of this broker's partitions.
     MoveLeaders,
     /// New connections are refused.
@@ -207,6 +214,10 @@ impl FaultKind {
         } else {
             Self::Errors
         }
+    }
+
+    pub(super) const fn affects_only_configs(self) -> bool {
+        matches!(self, Self::NoConfigs | Self::SlowConfigs { .. })
     }
 
     pub(super) const fn loses_connections(self) -> bool {
@@ -411,7 +422,7 @@ impl BatchPlan {
 
     /// Returns whether a rule may offload one of the batch's values.
     pub(super) fn may_be_offloaded(&self) -> bool {
-        OFFLOADED_TOPICS.contains(&self.topic)
+        (OFFLOADED_TOPICS.contains(&self.topic) || MEMBERS.contains(&self.topic))
             && self.values.iter().any(|bytes| *bytes > THRESHOLD_BYTES)
     }
 

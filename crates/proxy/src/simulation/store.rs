@@ -29,6 +29,8 @@ use super::world::World;
 
 /// `claim_check.store`
 pub(super) const STORE_URI: &str = "s3://bucket/claims";
+/// `claim_check.reference_store`, which is another folder of the same bucket.
+pub(super) const REFERENCE_STORE_URI: &str = "s3://bucket/kept";
 /// The wall clock's time at the start of a run. It is 30 seconds before a midnight, at which the objects' folder changes.
 const STARTED_AT: Duration = Duration::from_secs(20_000 * 86_400 - 30);
 
@@ -79,6 +81,15 @@ impl SimulatedStore {
             Some(content) => drop(self.objects.put(&path, content.into()).await.unwrap()),
             None => self.objects.delete(&path).await.unwrap(),
         }
+    }
+
+    /// Deletes an object without a request, and puts it back after `duration_ms`.
+    pub(super) async fn remove_for(&self, path: &str, duration_ms: u64) {
+        let mut backup = None;
+        self.tamper(path, |content| backup.replace(content)).await;
+        sleep(duration_ms).await;
+        let (path, content) = (Path::from(path), backup.unwrap().into());
+        self.objects.put(&path, content).await.unwrap();
     }
 
     /// Serves a request that has this `effect`, and records it if it succeeds.

@@ -1,14 +1,10 @@
-//! Defines the cluster's topics, and builds the responses that describe them.
+//! Defines the cluster's topics, and builds the responses that list them.
 
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsRequest, DescribeConfigsResponse,
-    MetadataRequest, MetadataResponse,
+    ApiKey, ApiVersionsResponse, BrokerId, MetadataRequest, MetadataResponse,
 };
-use sizegate_protocol::error_code::REQUEST_TIMED_OUT;
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_test_support::client::text;
 use sizegate_test_support::scripted::{self, ScriptedTopic};
 use uuid::Uuid;
 
@@ -16,7 +12,7 @@ use super::Cluster;
 use crate::simulation::history::claims::Partition;
 use crate::simulation::scenario::claims::OFFLOADED_TOPICS;
 use crate::simulation::scenario::{
-    FaultKind, LOGS, MIB, PARTITIONS, RECOMPRESSING_TOPICS, Scenario, TOPICS, Topic,
+    LOGS, MIB, PARTITIONS, RECOMPRESSING_TOPICS, Scenario, TOPICS, Topic,
 };
 use crate::simulation::world::broker_address;
 
@@ -24,12 +20,6 @@ use crate::simulation::world::broker_address;
 pub(in crate::simulation) const BACKLOG_TOPIC: &str = "backlog";
 const SIDE_TOPIC_SUFFIX: &str = ".oversized";
 pub(super) const FALLBACK_SUFFIX: &str = ".claim.missing";
-/// `ConfigResource.Type.BROKER`
-const RESOURCE_BROKER: i8 = 4;
-/// `DescribeConfigsResponse.ConfigSource.DYNAMIC_TOPIC_CONFIG`
-const DYNAMIC_TOPIC_CONFIG: i8 = 1;
-/// `DescribeConfigsResponse.ConfigSource.STATIC_BROKER_CONFIG`
-const STATIC_BROKER_CONFIG: i8 = 4;
 
 pub(in crate::simulation) fn side_topic(topic: &str) -> String {
     format!("{topic}{SIDE_TOPIC_SUFFIX}")
@@ -59,6 +49,11 @@ pub(super) fn topics(scenario: &Scenario) -> Vec<(String, usize)> {
     } else {
         let all = TOPICS.into_iter().chain(RECOMPRESSING_TOPICS);
         topics.extend(all.flat_map(|topic| with(topic, side_topic(topic.name))));
+    }
+    for (topic, _) in &scenario.lifetimes.topics {
+        if topics.iter().all(|(name, _)| name != topic.name) {
+            topics.push((topic.name.to_owned(), topic.max_message_bytes));
+        }
     }
     topics.push((BACKLOG_TOPIC.to_owned(), MIB));
     topics
@@ -119,7 +114,7 @@ impl Cluster {
             .clone()
     }
 
-    fn view(&self) -> scripted::Cluster {
+    pub(super) fn view(&self) -> scripted::Cluster {
         let topics = self
             .topics
             .iter()
@@ -155,50 +150,6 @@ impl Cluster {
             for partition in &mut topic.partitions {
                 let leader = self.leader(topic.name.as_ref().unwrap(), partition.partition_index);
                 partition.leader_id = BrokerId(leader as i32);
-            }
-        }
-        response
-    }
-
-    pub(super) fn describe_configs(
-        &self,
-        broker: usize,
-        request: &DescribeConfigsRequest,
-    ) -> DescribeConfigsResponse {
-        let mut response = self.view().describe_configs(request);
-        for result in response
-            .results
-            .iter_mut()
-            .filter(|result| result.resource_type == RESOURCE_BROKER)
-        {
-            let config = DescribeConfigsResourceResult::default()
-                .with_name(text("socket.request.max.bytes"))
-                .with_value(Some(text(
-                    &self.world.scenario.max_request_bytes.to_string(),
-                )))
-                .with_config_source(STATIC_BROKER_CONFIG);
-            (result.error_code, result.configs) = (0, vec![config]);
-        }
-        for result in &mut response.results {
-            let cleanup = DescribeConfigsResourceResult::default()
-                .with_name(text("cleanup.policy"))
-                .with_value(Some(text("delete")))
-                .with_config_source(DYNAMIC_TOPIC_CONFIG);
-            result.configs.push(cleanup);
-            if let Some(codec) = stored_codec(&result.resource_name) {
-                let value = if codec == Codec::None {
-                    "uncompressed"
-                } else {
-                    codec.label()
-                };
-                let config = DescribeConfigsResourceResult::default()
-                    .with_name(text("compression.type"))
-                    .with_value(Some(text(value)))
-                    .with_config_source(DYNAMIC_TOPIC_CONFIG);
-                result.configs.push(config);
-            }
-            if self.faults(broker).any(|it| it == FaultKind::NoConfigs) {
-                (result.error_code, result.configs) = (REQUEST_TIMED_OUT, Vec::new());
             }
         }
         response

@@ -7,12 +7,17 @@ use crate::simulation::scenario::BatchPlan;
 
 /// Checks each batch against the configurations that were in force from when it was sent until it was appended. The batch
 /// needs to satisfy only one of them, because a reload does not affect a request whose evaluation has started.
+///
+/// A member that outlives the objects stores whatever its broker accepts.
 pub(super) fn stored_batches_keep_the_enforced_limits(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for append in &run.history.appends {
         let Some(id) = append.attempt else {
             continue;
         };
         let batch = &run.history.batches[append.records[0].batch];
+        if run.stores_originals(batch.plan.topic) {
+            continue;
+        }
         let period = run.history.attempts[id].started_at..=append.at;
         let rules = run.rules_during(period).into_iter();
         let exceeded: Option<Vec<&str>> = rules

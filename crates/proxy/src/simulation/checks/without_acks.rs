@@ -17,7 +17,9 @@ const MIN_CEILING_BYTES: usize = 3 * MIB;
 
 /// Returns the `acks=0` batches that a client wrote but that were not completely stored. Skips batches whose loss is
 /// explained by a lost connection.
-fn lost_batches<'a>(run: &'a Run<'_>) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
+pub(super) fn lost_batches<'a>(
+    run: &'a Run<'_>,
+) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
     incomplete_batches(run).filter(|(_, attempt, _)| {
         !attempt.expects_response
             && attempt.written_at != NEVER
@@ -59,6 +61,7 @@ pub(super) fn refusals_are_counted(run: &Run<'_>, findings: &mut Vec<Finding>) {
 fn may_be_refused(run: &Run<'_>, Batch { plan, .. }: &Batch, attempt: &Attempt) -> bool {
     let closed_at = run.session(attempt).closed_at;
     let can_divert = run.faults(None, 0..=closed_at).next().is_none()
+        && !run.is_diverting_unsafe(plan.topic)
         && !(run.pressure).is_short(run.pressure.peak(attempt.started_at..=closed_at));
     let may_refuse = |rules: &&Rules| {
         let fits = rules.enforced(plan.topic).allow(plan)

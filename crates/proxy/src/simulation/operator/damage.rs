@@ -42,6 +42,10 @@ pub(in crate::simulation) async fn inflict(
             world.note(None, format!("the value of {position} is erased"));
         }
         DamageKind::Lose => store.tamper(&path, |_| None).await,
+        DamageKind::LoseFor { duration_ms } => {
+            store.remove_for(&path, duration_ms).await;
+            world.note(None, format!("the object of {position} is restored"));
+        }
         DamageKind::Corrupt => {
             let corrupt = |mut content: Vec<u8>| {
                 let middle = content.len() / 2;

@@ -116,6 +116,10 @@ pub(in crate::simulation) enum DamageKind {
     /// The operator erases the value.
     Erase,
     Lose,
+    /// The object is lost, and the operator restores it after this time.
+    LoseFor {
+        duration_ms: u64,
+    },
     /// One byte of the object changes.
     Corrupt,
     /// The object loses its last byte.

@@ -2,6 +2,7 @@
 
 mod absences;
 mod damaged_values;
+mod lifetimes;
 mod locks;
 mod turns;
 

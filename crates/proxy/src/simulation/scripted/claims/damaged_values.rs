@@ -149,3 +149,61 @@ fn a_value_whose_object_alone_hangs_or_fails_is_delivered_once_it_answers() {
         );
     }
 }
+
+#[test]
+fn a_value_that_is_restored_during_an_absence_reaches_that_consumer_and_a_new_one() {
+    // The lookup outlasts the first response, and the object is back long before the next request.
+    let claims = ClaimPlan {
+        latency_ms: 100..=100,
+        grace_ms: 0,
+        calm_at: 200_000,
+        ..damaged(
+            DamageKind::LoseFor {
+                duration_ms: 20_000,
+            },
+            READ_AT - 1000,
+        )
+    };
+    let mut scenario = with_backlog(claims, 1, consumer(FETCH, 60_000));
+    let newcomer = ClientPlan::consumer(READ_AT + 62_000, consumer(FETCH, 0));
+    scenario.clients.push(newcomer);
+    let history = passes(&scenario);
+    for client in [2, 3] {
+        let receipts = offloaded_receipts(&history, client);
+        assert!(
+            matches!(receipts[..], [(_, Receipt::Record(_))]),
+            "{client}: {receipts:?}"
+        );
+    }
+}
+
+#[test]
+fn an_old_lookup_skips_a_value_for_its_own_consumer_only() {
+    // The store is too slow to find the restored object within the response's wait.
+    let claims = ClaimPlan {
+        latency_ms: 900..=900,
+        grace_ms: 0,
+        calm_at: 200_000,
+        ..damaged(
+            DamageKind::LoseFor {
+                duration_ms: 30_000,
+            },
+            20_000,
+        )
+    };
+    let mut scenario = with_backlog(claims, 1, consumer(FETCH, 60_000));
+    scenario.clients[2].connects_at = 25_000;
+    scenario
+        .clients
+        .push(ClientPlan::consumer(87_000, consumer(FETCH, 0)));
+    let history = passes(&scenario);
+    let [slow, newcomer] = [2, 3].map(|client| offloaded_receipts(&history, client));
+    assert!(
+        matches!(slow[..], [(..87_000, Receipt::Nothing)]),
+        "{slow:?}"
+    );
+    assert!(
+        matches!(newcomer[..], [(_, Receipt::Record(_))]),
+        "{newcomer:?}"
+    );
+}
