@@ -17,7 +17,7 @@ mod topic;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub use claims::{ClaimRules, OffloadPolicy, Relatives, TicketRule};
+pub use claims::{ClaimRules, OffloadPolicy, TicketRule};
 use sizegate_config::families::Families;
 use sizegate_config::{BatchLimit, Config, ConfiguredLimit, Decode, Limits, Mode, Rule};
 use sizegate_protocol::inspect::ContentLimits;
@@ -103,6 +103,11 @@ impl Policy {
     /// Returns whether families are configured or detection is enabled.
     pub const fn looks_for_families(&self) -> bool {
         self.family_config.detect || !self.family_config.members.is_empty()
+    }
+
+    /// Returns the configuration's `families` section.
+    pub(crate) const fn family_config(&self) -> &sizegate_config::FamiliesConfig {
+        &self.family_config
     }
 
     /// Returns the current families.
@@ -241,9 +246,6 @@ impl Policy {
             self.lower_for_members(topic, &mut inherited);
             Box::new(inherited)
         });
-        if let Some(offload) = &mut policy.offload {
-            offload.relatives = self.relatives(topic);
-        }
         // The test records of a scratch topic must not reach a real side topic.
         let template = policy.side_topic.take().filter(|_| name == topic);
         policy.side_topic = template

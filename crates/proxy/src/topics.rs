@@ -14,7 +14,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use sizegate_policy::lifetime::Placement;
 use sizegate_policy::{ClientRules, LearnedBatchLimit, Policy, TopicPolicy};
 use sizegate_protocol::count::{Count as _, total};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource, MAX_TOPIC_NAME_BYTES};
@@ -71,12 +70,6 @@ pub(crate) struct TopicHandle {
 }
 
 impl TopicHandle {
-    /// Returns the destination of the topic's values by the cached settings, if its rule offloads.
-    pub(crate) fn placement(&self, shared: &Shared) -> Option<Placement> {
-        let offload = self.policy.offload.as_ref()?;
-        Some(offload.placement(&self.name, |name| shared.cluster.retention(name)))
-    }
-
     /// Returns whether to advise diverting this topic's records, for a producer without sequence numbers.
     pub(crate) fn is_diverting_advisable(
         &self,

@@ -108,6 +108,11 @@ impl ValueReader {
         self.reader.lock().forget_lost(&wanted.key());
     }
 
+    /// Returns whether a value is cached, which overrides any earlier loss.
+    pub fn is_cached(&self, wanted: &WantedValue) -> bool {
+        self.reader.lock().has_value(&wanted.key(), Instant::now())
+    }
+
     /// Returns whether a recent read has found this ticket's value erased.
     pub fn is_erased(&self, wanted: &WantedValue) -> bool {
         let lost = self.reader.lock().find_lost(&wanted.key(), Instant::now());

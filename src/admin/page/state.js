@@ -70,7 +70,7 @@ function statusTroubles(state) {
   if (status.degraded) {
     const { features_off: features, remedy } = status.degraded;
     add("near", el("strong", {}, "These features are off without a control-plane login. "),
-      prose(`Rules, offloading and redeeming still work. To turn the features on, ${remedy}.`),
+      prose(`Rules and redeeming still work. To turn the features on, ${remedy}.`),
       el("ul", { class: "fixes" }, features.map(({ name, effect }) => el("li", {}, el("code", {}, name), ": ", prose(effect)))));
   }
   if (reload?.error) {

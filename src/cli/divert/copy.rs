@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sizegate_protocol::batch::{HeaderParts, Headers, RecordParts};
 use sizegate_protocol::text::printable;
-use sizegate_protocol::vocabulary::trailer::{ORIGIN, SENDER, SEQUENCE, TOPIC_ID};
+use sizegate_protocol::vocabulary::trailer::{ATTEMPT, ORIGIN, SENDER, SEQUENCE, TOPIC_ID};
 use sizegate_ticket::{OpenBatch, RewriteError, restamp};
 use uuid::Uuid;
 
@@ -42,6 +42,23 @@ impl Sequence {
     }
 }
 
+/// A period of one connection in which a partition's batches received no error, so that none of them was a retry of another.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Attempt {
+    pub connection: u32,
+    pub errors: u32,
+}
+
+impl Attempt {
+    fn parse(text: &[u8]) -> Option<Self> {
+        let (connection, errors) = str::from_utf8(text).ok()?.split_once('/')?;
+        Some(Self {
+            connection: u32::from_str_radix(connection, 16).ok()?,
+            errors: errors.parse().ok()?,
+        })
+    }
+}
+
 /// The description of a diverted record. Its texts are safe to print.
 pub(super) struct DivertedRecord {
     pub at: Position,
@@ -50,6 +67,8 @@ pub(super) struct DivertedRecord {
     pub topic_id: Option<Uuid>,
     /// `None` if its producer was not idempotent, and in copies of releases before 0.7.0.
     pub sequence: Option<Sequence>,
+    /// `None` in copies of releases before 0.20.0.
+    pub attempt: Option<Attempt>,
     /// The producer's timestamp, which a side topic with `LogAppendTime` stores but hides from consumers.
     pub produced_ms: Option<i64>,
     /// The timestamp that consumers of the side topic see, or −1 if there is none.
@@ -129,9 +148,10 @@ impl<'a> StoredCopy<'a> {
         let topic_id = sender
             .and_then(|_| pop_optional(batch, &mut parts, TOPIC_ID, parse_topic_id))
             .map(Option::unwrap_or_default);
-        let sequence = topic_id
-            .and_then(|_| pop_optional(batch, &mut parts, SEQUENCE, Sequence::parse))
-            .flatten();
+        let sequence =
+            topic_id.and_then(|_| pop_optional(batch, &mut parts, SEQUENCE, Sequence::parse));
+        let attempt =
+            sequence.and_then(|_| pop_optional(batch, &mut parts, ATTEMPT, Attempt::parse));
         let own_headers = batch.records().get(parts.headers.clone())?;
         let trailer_bytes = parts.record.end.saturating_sub(parts.headers.end);
         // A record that was redriven before must not collect a further pair.
@@ -158,7 +178,8 @@ impl<'a> StoredCopy<'a> {
             at,
             original_partition,
             topic_id,
-            sequence,
+            sequence: sequence.flatten(),
+            attempt: attempt.flatten(),
             produced_ms,
             timestamp_ms,
             client_id: printable(client_id),
@@ -222,7 +243,7 @@ fn content(partition: i32, batch: &OpenBatch, parts: &RecordParts) -> Identity {
     let is_added = |name: &[u8]| {
         REDRIVEN
             .iter()
-            .chain([&SEQUENCE, &TOPIC_ID])
+            .chain([&ATTEMPT, &SEQUENCE, &TOPIC_ID])
             .any(|added| added.as_bytes() == name)
     };
     let own = headers

@@ -1,6 +1,9 @@
 //! Decides which copies a redrive sends. `divert list` and `divert redrive` both use this decision.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
+
+use sizegate_protocol::count::Count as _;
 
 use super::copy::DivertedRecord;
 use super::history::History;
@@ -99,19 +102,30 @@ fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> 
         .into_iter()
         .partition(|copy| copy.sequence.is_none_or(|one| sequences.insert(one)));
     // Copies are distinct within one producer epoch, or else within one diversion. Clients renumber their retries in a new epoch.
-    let mut distinct = HashMap::<_, usize>::new();
-    for copy in &candidates {
+    let by_sender = largest_group(&candidates, |copy| {
         let producer = copy.sequence.map(|sequence| sequence.producer);
-        let count = distinct
-            .entry(producer.ok_or(&copy.refusal_id))
-            .or_default();
-        *count = count.saturating_add(1);
-    }
-    let originals = distinct.into_values().max().unwrap_or(0);
+        Some(producer.ok_or(&copy.refusal_id))
+    });
+    // They are also distinct within one attempt, because a retry follows an error or a new connection.
+    let originals = by_sender.max(largest_group(&candidates, |copy| {
+        Some((copy.attempt?, &copy.address))
+    }));
     let surplus = candidates
         .into_iter()
         .skip(originals.saturating_sub(expired));
     surplus.chain(retries).map(|copy| copy.identity).collect()
+}
+
+/// Returns the largest number of copies that have the same key.
+fn largest_group<'a, K: Hash + Eq>(
+    copies: &[&'a DivertedRecord],
+    key: impl Fn(&'a DivertedRecord) -> Option<K>,
+) -> usize {
+    let mut counts = HashMap::<K, usize>::new();
+    for key in copies.iter().filter_map(|copy| key(copy)) {
+        counts.entry(key).or_default().increment();
+    }
+    counts.into_values().max().unwrap_or(0)
 }
 
 #[cfg(test)]

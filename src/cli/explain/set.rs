@@ -8,7 +8,7 @@ use sizegate_config::Config;
 use sizegate_policy::families::opening;
 use sizegate_policy::families::opening::TopicChange;
 use sizegate_policy::findings::{ClusterFacts, Commands, UnreadFact};
-use sizegate_policy::lifetime::{RetentionChange, RetentionKey, RetentionOverrides};
+use sizegate_policy::lifetime::{RetentionChange, RetentionKey};
 use sizegate_policy::topic_config::ConfigOp;
 use sizegate_policy::{
     ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings, lifetime,
@@ -266,17 +266,11 @@ fn judge_retention(
     change: &ConfigChange,
     ops: &[(RetentionKey, ConfigOp)],
 ) -> Option<ConfigVerdict> {
-    let before = facts.topic(&change.name).map(|topic| topic.kept.settings());
-    // Overrides matter only to requests that replace all of them, which `--set` never describes.
-    let after = before
-        .unwrap_or_default()
-        .after(change.manner, RetentionOverrides::default(), ops);
+    let cluster = Some(facts);
     let retention = RetentionChange {
         change,
         ops,
-        before,
-        after,
-        is_readable: facts.may_read_once_created(&change.name),
+        cluster,
     };
     let enforcement = if policy.observes() {
         Enforcement::Observed

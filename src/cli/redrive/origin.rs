@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use sha2::{Digest as _, Sha256};
 use sizegate_cluster::{PartitionRange, Position, ReadError, TopicReader};
+use sizegate_policy::lifetime::SettingsLookup;
 use sizegate_protocol::batch::{BatchHeader, RecordParts};
 use sizegate_ticket::OpenBatch;
 use uuid::Uuid;
@@ -76,11 +77,16 @@ impl<'a> Origin<'a> {
         source: &'a Source<'a>,
     ) -> Result<Self, String> {
         let origin = Self::open(topic, source).await?;
-        let is_compacted = source.cluster.is_compacted(topic).await;
-        let is_compacted =
-            is_compacted.map_err(|error| format!("the cluster could not be read: {error}"))?;
+        let settings = source.cluster.read_settings(topic).await;
+        let settings =
+            settings.map_err(|error| format!("the cluster could not be read: {error}"))?;
+        if settings == SettingsLookup::Unread {
+            return Err(format!(
+                "the cleanup.policy of {topic} could not be read, so it may be compacted: try again"
+            ));
+        }
         Ok(Self {
-            is_compacted: is_compacted == Some(true),
+            is_compacted: settings.is_compacted(),
             ..origin
         })
     }

@@ -1,17 +1,19 @@
 //! A relay between sizegate and a real broker that holds back one chosen request or response, so that a test can kill a
-//! process at exactly that step.
+//! process at exactly that step. It can also delay or fail DescribeConfigs, which a real broker does only under overload.
 //!
 //! The relay replaces the broker addresses in Metadata and FindCoordinator responses with its own, so both client sessions
 //! and the control plane pass through it. It supports only single-broker clusters.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, FindCoordinatorResponse, MetadataResponse, ResponseHeader};
+use kafka_protocol::messages::{
+    ApiKey, DescribeConfigsResponse, FindCoordinatorResponse, MetadataResponse, ResponseHeader,
+};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::client::text;
@@ -38,10 +40,25 @@ pub enum Phase {
 /// The point at which a frame is held back.
 pub type Step = (Sender, ApiKey, Phase);
 
+/// The way in which the relay treats the responses to DescribeConfigs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Configs {
+    /// They are forwarded.
+    #[default]
+    Healthy,
+    /// Each is delayed by this time.
+    Slow(Duration),
+    /// Every resource gets this error code.
+    Failing(i16),
+}
+
 #[derive(Default)]
 struct State {
     armed: Option<Step>,
     is_caught: bool,
+    configs: Configs,
+    /// The total size of the responses, by API key.
+    response_bytes: HashMap<i16, usize>,
 }
 
 #[derive(Default)]
@@ -98,10 +115,23 @@ impl Relay {
 
     /// Arms the relay to hold back the next frame that matches `step`. That frame is never forwarded.
     pub fn arm(&self, step: Step) {
-        *self.trap.state.lock().unwrap() = State {
-            armed: Some(step),
-            is_caught: false,
-        };
+        let mut state = self.trap.state.lock().unwrap();
+        (state.armed, state.is_caught) = (Some(step), false);
+    }
+
+    /// Changes the treatment of DescribeConfigs, for open connections too.
+    pub fn set_configs(&self, configs: Configs) {
+        self.trap.state.lock().unwrap().configs = configs;
+    }
+
+    /// Returns the total size of the broker's responses for one API.
+    pub fn response_bytes(&self, api: ApiKey) -> usize {
+        let state = self.trap.state.lock().unwrap();
+        state
+            .response_bytes
+            .get(&(api as i16))
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Waits until the relay has held back a frame.
@@ -178,23 +208,35 @@ impl Link {
                 // Block until the connection closes. The test kills the process that is waiting for this frame.
                 return from.read_exact(&mut [0]);
             }
-            if let Some(pending) = pending
-                && let Ok(key @ (ApiKey::Metadata | ApiKey::FindCoordinator)) =
-                    pending.key.try_into()
-                && moment == Phase::Response
-            {
-                body = self.named(body, key, pending.version);
+            if let Some(pending) = pending.filter(|_| moment == Phase::Response) {
+                body = self.response(body, pending);
             }
             tcp::write_frame(to, &body)?;
         }
     }
 
+    /// Counts a response, and returns what the relay forwards in its place.
+    fn response(&self, body: Bytes, PendingRequest { key, version, .. }: PendingRequest) -> Bytes {
+        let mut state = self.trap.state.lock().unwrap();
+        *state.response_bytes.entry(key).or_default() += body.len();
+        let configs = state.configs;
+        drop(state);
+        match (key.try_into(), configs) {
+            (Ok(key @ (ApiKey::Metadata | ApiKey::FindCoordinator)), _) => {
+                self.named(body, key, version)
+            }
+            (Ok(ApiKey::DescribeConfigs), Configs::Failing(code)) => failed(body, version, code),
+            (Ok(ApiKey::DescribeConfigs), Configs::Slow(delay)) => {
+                std::thread::sleep(delay);
+                body
+            }
+            _ => body,
+        }
+    }
+
     /// Returns the response with every broker's address replaced by the relay's.
     fn named(&self, mut response: Bytes, key: ApiKey, version: i16) -> Bytes {
-        let header_version = key.response_header_version(version);
-        let header = ResponseHeader::decode(&mut response, header_version).unwrap();
-        let mut out = BytesMut::new();
-        header.encode(&mut out, header_version).unwrap();
+        let mut out = take_header(&mut response, key, version);
         let address = (
             text(&self.address.ip().to_string()),
             self.address.port().into(),
@@ -217,4 +259,23 @@ impl Link {
         }
         out.freeze()
     }
+}
+
+/// Removes a response's header, and returns a buffer that starts with it.
+fn take_header(response: &mut Bytes, key: ApiKey, version: i16) -> BytesMut {
+    let (header_version, mut out) = (key.response_header_version(version), BytesMut::new());
+    let header = ResponseHeader::decode(response, header_version).unwrap();
+    header.encode(&mut out, header_version).unwrap();
+    out
+}
+
+/// Returns a DescribeConfigs response in which every resource has this error.
+fn failed(mut response: Bytes, version: i16, error_code: i16) -> Bytes {
+    let mut out = take_header(&mut response, ApiKey::DescribeConfigs, version);
+    let mut described = DescribeConfigsResponse::decode(&mut response, version).unwrap();
+    for result in &mut described.results {
+        (result.error_code, result.configs) = (error_code, Vec::new());
+    }
+    described.encode(&mut out, version).unwrap();
+    out.freeze()
 }

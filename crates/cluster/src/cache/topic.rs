@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32};
 use std::time::{Duration, Instant};
 
 use sizegate_policy::findings::Cleanup;
-use sizegate_policy::lifetime::RetentionSettings;
+use sizegate_policy::lifetime::{RetentionSettings, SettingsLookup, StorageSettings};
 use sizegate_protocol::vocabulary::{CompressionType, LimitSource};
 use uuid::Uuid;
 
@@ -42,7 +42,7 @@ pub struct Topic {
     read_at: AtomicInstant,
     batch_limit: BatchLimitCell,
     settings: TopicConfigsCell,
-    /// Whether the last request for the configs was denied.
+    /// Whether the last final answer about the configs was an error.
     are_configs_denied: AtomicBool,
 }
 
@@ -109,7 +109,7 @@ impl Topic {
     }
 
     /// Returns settings that keep a record for as long as those that were read last. `retention_ms` includes `segment.ms`.
-    pub fn retention(&self) -> RetentionSettings {
+    pub(crate) fn retention(&self) -> RetentionSettings {
         RetentionSettings {
             retention_ms: match self.settings.kept_seconds.load(Relaxed) {
                 0 => None,
@@ -121,9 +121,22 @@ impl Topic {
         }
     }
 
-    /// Returns whether the last request for the configs was denied. The periodic refresh asks again.
-    pub fn are_configs_denied(&self) -> bool {
-        self.are_configs_denied.load(Relaxed)
+    /// Returns the settings that decide whether the topic may hold tickets or copies. The periodic refresh asks again for denied
+    /// ones.
+    pub(crate) fn settings(&self) -> SettingsLookup {
+        let last_read = self.learned().map(|limits| {
+            let decompressed = limits.max_decompressed_message_bytes;
+            let batch_bytes = limits.batch_limit().map(|(bytes, _)| bytes);
+            StorageSettings::new(
+                self.retention(),
+                batch_bytes,
+                decompressed.map(|it| it.bytes),
+            )
+        });
+        if self.are_configs_denied.load(Relaxed) {
+            return SettingsLookup::Denied(last_read);
+        }
+        last_read.map_or(SettingsLookup::Unread, SettingsLookup::Known)
     }
 
     pub(crate) fn set_configs_denied(&self, are_denied: bool) {
@@ -142,11 +155,13 @@ impl Topic {
             return;
         }
         // A negative retention is unlimited.
-        let times_ms = times_ms.map(|ms| u64::try_from(ms.unwrap_or(0)).unwrap_or(u64::MAX));
-        let seconds = times_ms
-            .into_iter()
-            .fold(0, u64::saturating_add)
-            .div_ceil(1_000);
+        let [retention_ms, segment_ms] =
+            times_ms.map(|ms| Some(u64::try_from(ms?).unwrap_or(u64::MAX)));
+        let seconds = retention_ms.map_or(0, |ms| {
+            ms.saturating_add(segment_ms.unwrap_or(0))
+                .div_ceil(1_000)
+                .max(1)
+        });
         self.settings
             .kept_seconds
             .store(seconds.try_into().unwrap_or(u32::MAX), Relaxed);

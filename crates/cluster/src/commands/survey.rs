@@ -17,10 +17,12 @@ use kafka_protocol::protocol::StrBytes;
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::{
-    AclResource, BrokerFacts, ClusterFacts, Commands, TopicFacts, UnreadFact,
+    AclResource, BrokerFacts, ClusterFacts, Commands, ConfigLookup, TopicFacts, UnreadFact,
 };
-use sizegate_policy::lifetime::RetentionSettings;
-use sizegate_protocol::error_code::{TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION};
+use sizegate_policy::lifetime::SettingsLookup;
+use sizegate_protocol::error_code::{
+    TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, is_retriable,
+};
 use sizegate_protocol::vocabulary::{MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES};
 use sizegate_protocol::wire::config_requests::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use tokio::task::JoinSet;
@@ -106,16 +108,25 @@ impl Cluster {
         Ok(facts.hidden)
     }
 
-    /// Returns a topic's cached retention settings, all of which are unknown if the topic is.
-    pub fn retention(&self, topic: &str) -> RetentionSettings {
-        self.topic(topic)
-            .map(|it| it.retention())
-            .unwrap_or_default()
+    /// Returns the cached state of the settings that decide whether a topic may hold tickets or copies.
+    pub fn settings(&self, topic: &str) -> SettingsLookup {
+        match self
+            .topic(topic)
+            .map_or(SettingsLookup::Unread, |it| it.settings())
+        {
+            SettingsLookup::Unread if self.lacks_login() => SettingsLookup::Denied(None),
+            settings => settings,
+        }
     }
 
     /// Returns a topic's cached settings.
     pub fn known_facts(&self, topic: &Topic) -> TopicFacts {
-        settings::known_facts(topic, self.0.control_plane.registry.inherited())
+        let lookup = match self.settings(&topic.name) {
+            SettingsLookup::Known(_) => ConfigLookup::Read,
+            SettingsLookup::Denied(_) => ConfigLookup::Denied,
+            SettingsLookup::Unread | SettingsLookup::Absent => ConfigLookup::Failed,
+        };
+        settings::known_facts(topic, lookup, self.0.control_plane.registry.inherited())
     }
 
     /// Lists those of the absent topics whose configs sizegate could not read once they exist. Kafka checks the permission first.
@@ -142,11 +153,11 @@ impl Cluster {
         Ok(unreadable)
     }
 
-    /// Asks a broker whether a topic is compacted. Returns `None` if the topic does not exist or may not be described.
+    /// Asks a broker for the settings that decide whether a topic may hold tickets or copies.
     ///
     /// # Errors
     /// No broker responded, or the connection failed.
-    pub async fn is_compacted(&self, topic: &str) -> Result<Option<bool>, CallError> {
+    pub async fn read_settings(&self, topic: &str) -> Result<SettingsLookup, CallError> {
         let control_plane = &self.0.control_plane;
         let mut link = control_plane
             .open_unless_degraded(deadline_in(OPEN_TIMEOUT))
@@ -155,9 +166,11 @@ impl Cluster {
         let commands = Commands::default();
         add_named_topics(&mut link, &[topic.to_owned()], &mut facts, &commands).await?;
         describe_topics(control_plane, &mut link, &mut facts, &commands).await?;
-        let kept = facts.topic(topic).map(|topic| &topic.kept);
-        let cleanup = kept.and_then(|kept| kept.cleanup.as_ref());
-        Ok(cleanup.map(|cleanup| cleanup.value().compacts))
+        Ok(match facts.topic(topic) {
+            Some(topic) => topic.settings(),
+            None if facts.hidden.is_empty() => SettingsLookup::Absent,
+            None => SettingsLookup::Denied(None),
+        })
     }
 
     /// Lists the topics into which brokers may copy the records that share groups reject (KIP-1191). A topic whose configs
@@ -331,10 +344,13 @@ async fn describe_topics(
             .map(|result| (result.resource_name.as_str(), result))
             .collect();
         for topic in page {
-            match by_name
-                .get(&*topic.name)
-                .map_or(-1, |result| result.error_code)
-            {
+            let error_code = by_name.get(&*topic.name).map(|result| result.error_code);
+            topic.lookup = match error_code {
+                Some(0) => ConfigLookup::Read,
+                Some(code) if !is_retriable(code) => ConfigLookup::Denied,
+                Some(_) | None => ConfigLookup::Failed,
+            };
+            match error_code.unwrap_or(-1) {
                 0 => {
                     if let Some(result) = by_name.get(&*topic.name) {
                         TOPIC.fill(topic, &result.configs);

@@ -55,7 +55,8 @@ const FALLBACK_TOPICS: DisabledFeature = DisabledFeature {
 };
 const RETENTION_CHECKS: DisabledFeature = DisabledFeature {
     name: "retention_checks",
-    effect: "the retention of topics is not compared with that of stored objects",
+    effect: "the retention of topics is not compared with that of stored objects, so a topic whose settings were never read \
+             offloads to the reference store; without one, its large records wait for a configured login to work",
 };
 const REFUSAL_TOPIC: DisabledFeature = DisabledFeature {
     name: "refusal_topic",
@@ -111,7 +112,7 @@ impl fmt::Display for Degradation {
         }
         write!(
             f,
-            ". Rules, offloading and redeeming still work. To turn the features on, {}",
+            ". Rules and redeeming still work. To turn the features on, {}",
             self.remedy
         )
     }

@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use sizegate_policy::findings::Cleanup;
 use sizegate_protocol::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
-    UNSUPPORTED_VERSION,
+    UNSUPPORTED_VERSION, is_retriable,
 };
 use sizegate_protocol::vocabulary::{
     CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
@@ -115,10 +115,9 @@ pub(crate) async fn describe(
             continue;
         };
         let outcome = outcome(result);
-        topic.set_configs_denied(matches!(
-            outcome,
-            DescribeOutcome::Forbidden | DescribeOutcome::NotOffered
-        ));
+        if !is_retriable(result.error_code) {
+            topic.set_configs_denied(result.error_code != 0);
+        }
         if outcome == DescribeOutcome::Read {
             let (own, inherited) = parse_configs(&result.configs);
             let value = |key: &str| {

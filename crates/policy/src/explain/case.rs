@@ -6,7 +6,7 @@ use super::{EstimatedRecord, ExplainInputs, Question};
 use crate::findings::{Setting, TopicFacts};
 use crate::libraries::framework::Framework;
 use crate::libraries::large_values::{Needs, Situation, needs};
-use crate::lifetime::Placement;
+use crate::lifetime::{Outliving, Placement, SettingsLookup};
 use crate::rules::clients::{Client, ClientRules};
 use crate::rules::{LearnedBatchLimit, TopicPolicy};
 
@@ -20,7 +20,7 @@ pub(super) struct Case<'a> {
     pub rule: Option<&'a Rule>,
     pub policy: TopicPolicy,
     pub is_side_compacted: bool,
-    /// The destination of large values, if the rule offloads. [`Placement::Nowhere`] removes `policy.offload`.
+    /// The destination of large values, if the rule offloads. For a record without room, `policy.offload` is removed.
     pub placement: Option<Placement>,
     /// The topic's own limit at the broker.
     pub own: Option<LearnedBatchLimit>,
@@ -40,13 +40,16 @@ impl<'a> Case<'a> {
         if producer.has_old_format {
             (policy.offload, policy.side_topic) = (None, None);
         }
-        let retention_of = |name: &str| {
-            let kept = (facts.topics)(name).map(|topic| topic.kept.settings());
-            kept.unwrap_or_default()
-        };
-        let placement = (policy.offload.as_ref())
-            .map(|it| it.placement(&question.topic.as_str().into(), retention_of));
-        if let Some(Placement::Nowhere(_)) = placement {
+        let settings_of =
+            |name: &str| (facts.topics)(name).map_or(SettingsLookup::Absent, |it| it.settings());
+        let placement = (policy.offload.as_ref()).map(|it| {
+            facts
+                .policy
+                .placement_under(it, &question.topic, true, settings_of)
+        });
+        if let Some(Placement::Limited(Outliving { room_bytes, .. })) = &placement
+            && room_bytes.is_none_or(|bytes| EstimatedRecord::of(question).record_bytes > bytes)
+        {
             policy.offload = None;
         }
         let own = topic

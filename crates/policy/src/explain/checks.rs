@@ -8,12 +8,13 @@ use sizegate_protocol::vocabulary::{
     COMPRESSION_TYPE, Codec, Gate, SOCKET_REQUEST_MAX_BYTES, labelled,
 };
 
-use self::CheckOutcome::{MayRefuse, Passes, Refuses};
+use self::CheckOutcome::{MayRefuse, Observes, Offloads, Passes, Refuses};
 use super::case::Case;
 use super::changes::{Cure, REQUEST_MARGIN_BYTES, Target, TopicKey};
 use super::clients::{buffer_bytes, client_limit};
 use super::{EstimatedRecord, Question, gates};
 use crate::findings::{Setting, TopicFacts};
+use crate::lifetime::Placement;
 
 /// The default of librdkafka's `receive.message.max.bytes`. It is a hard limit: a larger response closes the connection.
 pub const LIBRDKAFKA_RECEIVE_BYTES: u64 = 100_000_000;
@@ -232,6 +233,9 @@ pub(super) fn predict(case: &Case<'_>) -> Prediction {
         is_of_small_records: false,
     };
     gates::predict(case, &mut prediction);
+    if matches!(case.placement, Some(Placement::LastResort(_))) {
+        prefer_original(case, &mut prediction);
+    }
     if let Some(forwarded) = prediction.forwarded {
         let has_ticket = prediction.offloaded.is_some();
         let rows = broker_rows(case, &forwarded).into_iter();
@@ -247,6 +251,21 @@ pub(super) fn predict(case: &Case<'_>) -> Prediction {
         }));
     }
     prediction
+}
+
+/// Forwards the original instead of a batch that could be offloaded, if the broker accepts it.
+fn prefer_original(case: &Case<'_>, prediction: &mut Prediction) {
+    let at_broker = broker_rows(case, &prediction.record);
+    let mut rows = prediction.rows.iter().chain(&at_broker);
+    if prediction.offloaded.is_none()
+        || rows.any(|row| row.is(Refuses) && row.check.by != Party::Client)
+    {
+        return;
+    }
+    (prediction.offloaded, prediction.forwarded) = (None, Some(prediction.record));
+    for row in prediction.rows.iter_mut().filter(|row| row.is(Offloads)) {
+        row.check.outcome = Observes;
+    }
 }
 
 /// Returns the checks that the producer makes before it sends anything.

@@ -19,7 +19,6 @@ use super::memory::Ceiling;
 use super::record::BATCH_HEADER_BYTES;
 use super::{EstimatedRecord, GateLimit, offloaded};
 use crate::findings::TopicFacts;
-use crate::lifetime::Placement;
 use crate::refusal::error_code::error_code;
 use crate::rules::TopicPolicy;
 use crate::violation::Violation;
@@ -29,16 +28,6 @@ const TRAILER_BYTES: std::ops::RangeInclusive<u64> = 128..=MAX_TRAILER_BYTES;
 
 /// Adds sizegate's checks to a prediction.
 pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
-    if matches!(case.placement, Some(Placement::LastResort(_)))
-        && case.policy.offload.is_some()
-        && !limit_rows(case, &prediction.record)
-            .iter()
-            .any(|row| row.is(Refuses))
-    {
-        let mut unchanged = case.with_policy(case.policy.clone());
-        unchanged.policy.offload = None;
-        return predict(&unchanged, prediction);
-    }
     let Some(inherited) = &case.policy.inherited else {
         return predict_under(case, prediction);
     };

@@ -21,7 +21,7 @@ use super::{
     Severity, prerequisites,
 };
 use crate::families::MemberRecords;
-use crate::lifetime::Placement;
+use crate::lifetime::{Outliving, Placement};
 
 /// Advises how to stop issuing tickets that expire, without stranding the existing ones.
 fn stop_expiring(claim: &ClaimCheck, topic: &str) -> Fix {
@@ -59,14 +59,16 @@ fn consequence(comparison: &Comparison<'_>, holder: &TicketHolder<'_>) -> &'stat
         .placement(holder.topic)
         .filter(|_| holder.role == HolderRole::Own)
     {
-        Some(Placement::Nowhere(_)) => {
+        Some(Placement::Limited(Outliving {
+            room_bytes: None, ..
+        })) => {
             " sizegate therefore offloads none of the topic's values, and refuses a batch above its limits."
         }
         Some(Placement::LastResort(_)) => {
-            " sizegate therefore offloads none of its main topic's values, and this member's only from a batch that it would \
-             otherwise refuse."
+            " sizegate therefore offloads this member's values only from a batch that the broker would refuse. If the family is \
+             declared, its main topic refuses values of that size."
         }
-        Some(Placement::Store(_)) | None => "",
+        Some(Placement::Store(_) | Placement::Limited(_) | Placement::Postponed(_)) | None => "",
     }
 }
 

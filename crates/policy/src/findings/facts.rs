@@ -12,7 +12,7 @@ use sizegate_config::HostPort;
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource, labelled};
 
 use super::Replication;
-use crate::lifetime::RetentionSettings;
+use crate::lifetime::{RetentionSettings, SettingsLookup, StorageSettings};
 
 labelled! {
     /// The source of a config value (`DescribeConfigsResponse.ConfigSource`).
@@ -131,6 +131,19 @@ impl<T: Copy + Serialize> Serialize for Setting<T> {
     }
 }
 
+/// The outcome of the request for a topic's configs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConfigLookup {
+    /// No cluster was asked.
+    NotAsked,
+    /// A broker has listed the configs.
+    Read,
+    /// The error is not retriable, or no login is configured.
+    Denied,
+    /// The request has failed for a reason that may pass.
+    Failed,
+}
+
 /// A topic's size settings. A setting is `None` if it could not be read or the broker does not have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicFacts {
@@ -138,6 +151,8 @@ pub struct TopicFacts {
     pub name: Arc<str>,
     /// Whether Kafka reports the topic as internal.
     pub is_internal: bool,
+    /// The outcome of the request for the settings.
+    pub lookup: ConfigLookup,
     /// `max.message.bytes`, which overrides the broker's `message.max.bytes`.
     pub max_message_bytes: Option<Setting<u64>>,
     /// `segment.bytes`, which overrides the broker's `log.segment.bytes`.
@@ -241,6 +256,7 @@ impl TopicFacts {
         Self {
             name,
             is_internal,
+            lookup: ConfigLookup::NotAsked,
             max_message_bytes: None,
             segment_bytes: None,
             max_decompressed_message_bytes: None,
@@ -268,6 +284,22 @@ impl TopicFacts {
             .into_iter()
             .chain(segment)
             .min_by_key(|(bytes, _)| *bytes)
+    }
+
+    /// Returns the settings that decide whether the topic may hold tickets.
+    pub fn settings(&self) -> SettingsLookup {
+        let decompressed = self.max_decompressed_message_bytes.as_ref();
+        let settings = StorageSettings::new(
+            self.kept.settings(),
+            self.batch_limit().map(|(bytes, _)| bytes),
+            decompressed.map(Setting::value),
+        );
+        match self.lookup {
+            ConfigLookup::NotAsked => SettingsLookup::Absent,
+            ConfigLookup::Read => SettingsLookup::Known(settings),
+            ConfigLookup::Denied => SettingsLookup::Denied(Some(settings)),
+            ConfigLookup::Failed => SettingsLookup::Unread,
+        }
     }
 
     /// Returns the codec that the broker recompresses batches with; `None` if it stores them unchanged or the setting
@@ -299,6 +331,8 @@ pub struct BrokerFacts {
     pub replica_fetch_response_max_bytes: Option<Setting<u64>>,
     /// `fetch.max.bytes`: the maximum that the broker returns for one Fetch request.
     pub fetch_max_bytes: Option<Setting<u64>>,
+    /// The retention settings that topics inherit.
+    pub default_retention: RetentionSettings,
 }
 
 /// Information that could not be read from the cluster.
@@ -367,6 +401,19 @@ impl ClusterFacts {
             .iter()
             .chain(&self.unreadable)
             .any(|other| other == name)
+    }
+
+    /// Returns the retention settings that a topic inherits. If the brokers differ, the longest ones count.
+    pub(crate) fn default_retention(&self) -> RetentionSettings {
+        let all = || self.brokers.iter().map(|broker| broker.default_retention);
+        // A negative retention is unlimited.
+        let longest = |ms: &i64| u64::try_from(*ms).unwrap_or(u64::MAX);
+        RetentionSettings {
+            retention_ms: all().filter_map(|it| it.retention_ms).max_by_key(longest),
+            segment_ms: all().filter_map(|it| it.segment_ms).max(),
+            cleanup: (all().filter_map(|it| it.cleanup))
+                .max_by_key(|(deletes, compacts)| (*compacts, !deletes)),
+        }
     }
 
     /// Looks up a topic by name.

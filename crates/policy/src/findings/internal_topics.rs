@@ -12,7 +12,7 @@ use super::{
 };
 use crate::libraries::internal_topics::{InternalTopicOwner, internal_topic_owner};
 use crate::lifetime::Placement;
-use crate::rules::{Policy, TopicPolicy};
+use crate::rules::Policy;
 
 /// A topic, and the limits in force that are below what its broker accepts.
 type LimitedTopic<'a> = (&'a TopicFacts, Vec<Limit>);
@@ -44,7 +44,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         let Some(owner) = internal_topic_owner(&topic.name, topic.is_internal) else {
             continue;
         };
-        let over = limits_below_broker(topic, &comparison.policy.for_topic(&topic.name));
+        let over = limits_below_broker(topic, &comparison.policy);
         if !over.is_empty() {
             let rule = comparison
                 .policy
@@ -140,7 +140,8 @@ fn offloads_by_reference(rule: &Rule) -> bool {
 
 /// Returns the limits in force that are below what the broker accepts. An unknown broker limit is assumed to be larger.
 /// A limit does not count if larger values are offloaded with a lifetime that suits internal topics.
-fn limits_below_broker(topic: &TopicFacts, policy: &TopicPolicy) -> Vec<Limit> {
+fn limits_below_broker(topic: &TopicFacts, rules: &Policy) -> Vec<Limit> {
+    let policy = rules.for_topic(&topic.name);
     if policy.action == Action::Observe {
         return Vec::new();
     }
@@ -151,7 +152,8 @@ fn limits_below_broker(topic: &TopicFacts, policy: &TopicPolicy) -> Vec<Limit> {
     };
     let configured = policy.batch.iter().chain(policy.inside_limits());
     let offload = policy.offload.as_ref();
-    let placement = offload.map(|it| it.placement(&topic.name, |_| topic.kept.settings()));
+    let placement =
+        offload.map(|it| rules.placement_under(it, &topic.name, true, |_| topic.settings()));
     let offloads = placement == Some(Placement::Store(StoreKind::Reference));
     let refusing = configured.filter(|limit| !(offloads && limit.gate.is_reduced_by_offloading()));
     refusing.filter(is_below).cloned().collect()
@@ -179,8 +181,10 @@ fn client_limits_below_broker<'a>(
             }],
             ..config.clone()
         };
-        let policy = Policy::compile(&config).ok()?.for_topic(&topic.name);
-        Some((rule, limits_below_broker(topic, &policy)))
+        Some((
+            rule,
+            limits_below_broker(topic, &Policy::compile(&config).ok()?),
+        ))
     });
     single_rule.filter(|(_, over)| !over.is_empty()).collect()
 }

@@ -1,182 +1,197 @@
-//! Decides whether a topic's values may be offloaded to objects that expire.
+//! Decides whether a topic's values may be offloaded to objects that expire. The reference has the table, under "Topics that
+//! outlive their objects".
 //!
-//! Invariant: the proxy, observe mode, `scan`, `explain`, the findings and the margin's metric all call
-//! [`OffloadPolicy::placement`], and none has a copy of it.
+//! Invariant: the proxy, observe mode, `scan`, `explain`, the `config` gate, the findings and the margin's metric all call
+//! [`Policy::placement_under`], and none has a copy of it.
 
 use std::sync::Arc;
 
-use sizegate_config::families::{Family, Member, Membership};
+use sizegate_config::families::{Membership, infer_family};
+use sizegate_config::{MAIN, Redeem, TopicPattern};
+use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_ticket::StoreKind;
 
-use super::RetentionSettings;
-use crate::rules::{OffloadPolicy, Policy, Relatives};
+use super::SettingsLookup;
+use crate::rules::{MemberBound, OffloadPolicy, Policy};
 
 /// The destination of a topic's large values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Placement {
-    /// A store that keeps each object for as long as its ticket, as far as the topics' settings are known.
+    /// A store that keeps each object for as long as its ticket, as far as the topics' settings can be known.
     Store(StoreKind),
-    /// No store, because this topic or family member would keep a ticket longer. The rule acts like `reject`.
-    Nowhere(Arc<str>),
-    /// As above, for a family member. A refused dead letter blocks its consumer or is dropped, so a batch that would be refused
-    /// is offloaded by age anyway.
+    /// By age from a batch whose records all have room. For any other batch, the rule acts like `reject`.
+    Limited(Outliving),
+    /// The topic is a member, and this topic would outlive its objects. A refused dead letter blocks its consumer or is dropped,
+    /// so a batch that could be offloaded is forwarded unchanged if the broker accepts it, and is offloaded by age otherwise.
     LastResort(Arc<str>),
+    /// None yet, because this topic's settings are unread. The producer gets a retriable error.
+    Postponed(Arc<str>),
+}
+
+/// A topic or family member that keeps records for longer than the store keeps objects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outliving {
+    /// Its name.
+    pub topic: Arc<str>,
+    /// The largest record whose dead letter it stores unchanged; `None` if it would hold the tickets themselves.
+    pub room_bytes: Option<u64>,
+}
+
+/// The topics whose settings decide the placement of one topic's values.
+struct Holders {
+    /// The topic, and the declared members that can receive its tickets.
+    of_tickets: Vec<Arc<str>>,
+    /// The other declared members that would offload its dead letters by age. They matter only without a reference store.
+    of_values: Vec<MemberBound>,
 }
 
 impl OffloadPolicy {
-    /// Returns the destination of `topic`'s values. `retention_of` returns the known settings of that topic or one of its
-    /// members.
-    pub fn placement(
-        &self,
-        topic: &Arc<str>,
-        retention_of: impl Fn(&str) -> RetentionSettings,
-    ) -> Placement {
-        let outlives = |name: &&Arc<str>| retention_of(name).outlives(self.claims.retention());
-        if self.store == StoreKind::Reference {
-            return Placement::Store(StoreKind::Reference);
-        }
-        if self.claims.verifier.address(StoreKind::Reference).is_some() {
-            let store = if outlives(&topic) {
-                StoreKind::Reference
-            } else {
-                StoreKind::Age
-            };
-            return Placement::Store(store);
-        }
-        match std::iter::once(topic)
-            .chain(&self.relatives.members)
-            .find(outlives)
-        {
-            None => Placement::Store(StoreKind::Age),
-            Some(name) if self.relatives.is_member => Placement::LastResort(Arc::clone(name)),
-            Some(name) => Placement::Nowhere(Arc::clone(name)),
-        }
+    fn has_reference_store(&self) -> bool {
+        self.claims.verifier.address(StoreKind::Reference).is_some()
     }
 }
 
 impl Policy {
-    /// Returns the destination of a topic's values under the first rule that offloads it by age, for any client and in any mode.
+    /// Returns the destination of a topic's values under the first rule that offloads it by age, in any mode, for a producer that
+    /// waits for its responses.
     pub fn placement(
         &self,
-        topic: &Arc<str>,
-        retention_of: impl Fn(&str) -> RetentionSettings,
+        topic: &str,
+        settings_of: impl Fn(&str) -> SettingsLookup,
     ) -> Option<Placement> {
-        let mut offload = self.offloading(topic, self.offloading_by_age(topic))?;
-        offload.relatives = self.relatives(topic);
-        Some(offload.placement(topic, retention_of))
+        let offload = self.offloading(topic, self.offloading_by_age(topic))?;
+        Some(self.placement_under(&offload, topic, true, settings_of))
     }
 
-    pub(crate) fn relatives(&self, topic: &str) -> Relatives {
-        let is_declared = |_: &Family, member: &Member| member.membership == Membership::Configured;
-        let is_member = self.families().of_member(topic).any(|family| {
-            let mut members = family.members.iter();
-            members.any(|member| &*member.topic == topic && is_declared(family, member))
-        });
-        let reached = self.reachable_members(topic, is_declared).into_iter();
-        let members = reached.map(|reached| Arc::clone(&reached.member.topic));
-        Relatives {
-            is_member,
-            members: members
-                .filter(|member| self.offloading_by_age(member).is_some())
-                .collect(),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::policy;
-
-    const DAY_MS: i64 = 86_400_000;
-    const AGE: Placement = Placement::Store(StoreKind::Age);
-    const REFERENCE: Placement = Placement::Store(StoreKind::Reference);
-
-    /// Returns the placements of `orders` and its dead-letter topic, if only `long` has these settings.
-    fn placements(claim_check: &str, long: &str, settings: RetentionSettings) -> [Placement; 2] {
-        let names = ["orders", "orders-dlt"].map(Arc::<str>::from);
-        let policy = policy(&format!(
-            "claim_check: {{store: 'file:///a', keys: [{{id: k, secret: '0123456789abcdef0123456789abcdef'}}], {claim_check}}}\n\
-             rules: [{{name: r, topics: [orders], action: offload, offload: {{above: 64KiB}}}}]\n\
-             families: {{members: [{{main: orders, dead_letter: [orders-dlt]}}]}}"
-        ));
-        let policy = policy.with_families_among(&names).unwrap_or(policy);
-        let retention_of = |name: &str| {
-            if name == long {
-                settings
+    /// Returns the destination of a topic's values under one rule. `client_waits` is false for `acks=0`, and `settings_of` is
+    /// called only for [`Policy::deciding_topics`].
+    pub fn placement_under(
+        &self,
+        offload: &OffloadPolicy,
+        topic: &str,
+        client_waits: bool,
+        settings_of: impl Fn(&str) -> SettingsLookup,
+    ) -> Placement {
+        let (holders, kept) = (self.holders(offload, topic), offload.claims.retention());
+        if offload.has_reference_store() {
+            let is_covered = |name: &Arc<str>| settings_of(name).is_covered_by(kept);
+            return Placement::Store(if holders.of_tickets.iter().all(is_covered) {
+                offload.store
             } else {
-                kept(7 * DAY_MS)
-            }
+                StoreKind::Reference
+            });
+        }
+        let outlives = |name: &Arc<str>| settings_of(name).outlives(kept);
+        let outliving = holders.of_tickets.iter().find(|it| outlives(it)).cloned();
+        if self.is_member(topic, settings_of(topic)) {
+            return outliving.map_or(Placement::Store(StoreKind::Age), Placement::LastResort);
+        }
+        if let Some(topic) = outliving {
+            let room_bytes = None;
+            return Placement::Limited(Outliving { topic, room_bytes });
+        }
+        let is_unread = |name: &&Arc<str>| settings_of(name) == SettingsLookup::Unread;
+        if let Some(unread) = holders.names().find(is_unread)
+            && self.can_wait_for_settings(topic, client_waits)
+        {
+            return Placement::Postponed(Arc::clone(unread));
+        }
+        let members = holders.of_values.iter().filter(|it| outlives(&it.topic));
+        let rooms = members.map(|member| Outliving {
+            topic: Arc::clone(&member.topic),
+            room_bytes: Some(room_bytes(member, settings_of(&member.topic))),
+        });
+        let tightest = rooms.min_by_key(|it| it.room_bytes);
+        tightest.map_or(Placement::Store(StoreKind::Age), Placement::Limited)
+    }
+
+    /// Returns the topics whose settings decide the destination of a topic's values.
+    pub fn deciding_topics(&self, offload: &OffloadPolicy, topic: &str) -> Vec<Arc<str>> {
+        self.holders(offload, topic).names().cloned().collect()
+    }
+
+    /// Returns whether a retriable error does less harm than a rewrite without the settings. With `acks=0`, the batch would be
+    /// lost, and a dead letter would block its consumer or be dropped.
+    pub fn can_wait_for_settings(&self, topic: &str, client_waits: bool) -> bool {
+        // A replica whose login fails knows few topics, and so few families. The name must then be enough.
+        let is_declared = || {
+            self.family_config().members.iter().any(|family| {
+                let TopicPattern::Exact(main) = &family.main else {
+                    return false;
+                };
+                let mut members = family.retry.iter().chain(&family.dead_letter);
+                members.any(|it| matches!(it, TopicPattern::Exact(name) if name.replace(MAIN, main) == topic))
+            })
         };
-        names.map(|name| {
-            let placement = policy
-                .for_topic(&name)
-                .offload
-                .unwrap()
-                .placement(&name, retention_of);
-            assert_eq!(
-                policy.placement(&name, retention_of).as_ref(),
-                Some(&placement)
-            );
-            placement
+        client_waits
+            && self.families().of_member(topic).next().is_none()
+            && infer_family(topic, &|_| true).is_none()
+            && !is_declared()
+    }
+
+    /// Returns whether a topic is a declared or a detected member. A compacted topic must be declared, because a table may well
+    /// have a name like `jobs-errors`.
+    fn is_member(&self, topic: &str, settings: SettingsLookup) -> bool {
+        let mut members = (self.families().of_member(topic)).flat_map(|family| &family.members);
+        members.any(|member| {
+            &*member.topic == topic
+                && (member.membership == Membership::Configured || !settings.is_compacted())
         })
     }
 
-    fn kept(retention_ms: i64) -> RetentionSettings {
-        RetentionSettings {
-            retention_ms: Some(retention_ms),
-            segment_ms: Some(7 * DAY_MS),
-            cleanup: Some((true, false)),
+    fn holders(&self, offload: &OffloadPolicy, topic: &str) -> Holders {
+        let (mut of_tickets, mut of_values) = (Vec::new(), Vec::new());
+        if offload.store == StoreKind::Age {
+            of_tickets.push(topic.into());
+            let shows_tickets =
+                (self.may_offload(topic)).is_some_and(|it| it.redeem != Redeem::All);
+            let gets_tickets = |member: &str| shows_tickets || self.trusts_copies(topic, member);
+            let declared =
+                self.reachable_members(topic, |_, it| it.membership == Membership::Configured);
+            for reached in declared {
+                let member = Arc::clone(&reached.member.topic);
+                if gets_tickets(&member) {
+                    of_tickets.push(member);
+                } else if !offload.has_reference_store()
+                    && self.offloading_by_age(&member).is_some()
+                {
+                    of_values.push(MemberBound {
+                        topic: member,
+                        headroom_bytes: reached.headroom_bytes,
+                    });
+                }
+            }
+            // A member that is not listed may be hidden. Without a reference store, that changes nothing.
+            let family = self.families().of_main(topic);
+            let unlisted = family.iter().flat_map(|family| &family.absent);
+            let unlisted =
+                unlisted.filter(|name| offload.has_reference_store() && gets_tickets(name));
+            of_tickets.extend(unlisted.map(|name| name.as_str().into()));
         }
-    }
-
-    #[test]
-    fn values_expire_only_if_the_store_outlasts_the_retention_a_segment_and_a_day() {
-        let compacted = |deletes| RetentionSettings {
-            cleanup: Some((deletes, true)),
-            ..kept(1)
-        };
-        for (settings, outlives) in [
-            (kept(8 * DAY_MS - 1), false),
-            (kept(8 * DAY_MS), false),
-            (kept(8 * DAY_MS + 1), true),
-            (kept(-1), true),
-            (compacted(false), true),
-            (compacted(true), true),
-            (RetentionSettings::default(), false),
-        ] {
-            let [refused, moved] = if outlives {
-                [Placement::Nowhere("orders".into()), REFERENCE]
-            } else {
-                [AGE, AGE]
-            };
-            assert_eq!(
-                placements("", "orders", settings),
-                [refused, AGE],
-                "{settings:?}"
-            );
-            assert_eq!(
-                placements("reference_store: 'file:///b'", "orders", settings),
-                [moved, AGE]
-            );
+        Holders {
+            of_tickets,
+            of_values,
         }
-    }
-
-    #[test]
-    fn a_member_that_outlives_the_store_stops_its_main_topics_offloading_unless_it_has_a_reference_store()
-     {
-        let (long, member) = (kept(30 * DAY_MS), Arc::<str>::from("orders-dlt"));
-        assert_eq!(
-            placements("", &member, long),
-            [
-                Placement::Nowhere(Arc::clone(&member)),
-                Placement::LastResort(Arc::clone(&member))
-            ]
-        );
-        assert_eq!(
-            placements("reference_store: 'file:///b'", &member, long),
-            [AGE, REFERENCE]
-        );
-        assert_eq!(placements("retention: 38d", &member, long), [AGE, AGE]);
     }
 }
+
+impl Holders {
+    fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        let of_values = self.of_values.iter().map(|member| &member.topic);
+        self.of_tickets.iter().chain(of_values)
+    }
+}
+
+/// Returns the largest record whose dead letter a member stores, however badly it compresses.
+fn room_bytes(member: &MemberBound, settings: SettingsLookup) -> u64 {
+    let limit_bytes = settings
+        .last_read()
+        .and_then(|it| it.uncompressed_limit_bytes);
+    let added_bytes = member
+        .headroom_bytes
+        .saturating_add(BATCH_HEADER_BYTES as u64);
+    limit_bytes.map_or(0, |bytes| bytes.saturating_sub(added_bytes))
+}
+
+#[cfg(test)]
+mod tests;

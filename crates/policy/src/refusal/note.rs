@@ -10,6 +10,7 @@ use super::cost::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN};
 use super::message::{Message, Role};
 use crate::libraries::java;
 use crate::libraries::library::Library;
+use crate::lifetime::Outliving;
 use crate::violation::Enforcement;
 use crate::violation::cause::is_record_at_fault;
 
@@ -69,7 +70,7 @@ pub enum RefusalNote {
     /// The batch is too large even with tickets.
     TooLargeWithTickets,
     /// Nothing is offloaded, because this topic or family member would outlive the objects.
-    Outlives(Arc<str>),
+    Outlives(Outliving),
     /// The batch decompresses to more than this many bytes, so it cannot be offloaded.
     TooLargeToOffload(u64),
     /// The topic only inherits the limit.
@@ -177,7 +178,10 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, message: &mut Message) {
                 "No record is too large on its own, so all would be delivered in several batches."
                     .to_owned(),
             ),
-            RefusalNote::Outlives(topic) => (Role::Rewriting, not_offloaded(&message.name(topic))),
+            RefusalNote::Outlives(Outliving { topic, room_bytes }) => (
+                Role::Rewriting,
+                not_offloaded(&message.name(topic), *room_bytes),
+            ),
             RefusalNote::TooLargeWithTickets => (
                 Role::Rewriting,
                 "That size includes the tickets for its large values, so nothing was offloaded."
@@ -311,11 +315,18 @@ fn cannot_offload(max_bytes: u64) -> String {
 }
 
 /// Says why nothing is offloaded because of `outliving`, and names the cures.
-pub(crate) fn not_offloaded(outliving: &str) -> String {
-    format!(
-        "No value is offloaded, because {outliving} keeps records for longer than the store keeps objects: set \
-         claim_check.reference_store, or extend the store's expiry and then claim_check.retention."
-    )
+pub(crate) fn not_offloaded(outliving: &str, room_bytes: Option<u64>) -> String {
+    match room_bytes {
+        None => format!(
+            "No value is offloaded, because {outliving} keeps records for longer than the store keeps objects: set \
+             claim_check.reference_store, or extend the store's expiry and then claim_check.retention."
+        ),
+        Some(bytes) => format!(
+            "A record above {} bytes is not offloaded, because its dead letter would not fit {outliving}, which outlives the \
+             store's objects: raise that topic's max.message.bytes, or set claim_check.reference_store.",
+            grouped(bytes)
+        ),
+    }
 }
 
 /// Explains why a compressed batch is not offloaded, and what to change.

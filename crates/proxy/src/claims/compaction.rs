@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sizegate_cluster::Cluster;
+use sizegate_policy::lifetime::SettingsLookup;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -40,7 +41,7 @@ struct Entry {
     is_logged: bool,
 }
 
-/// A cache of the [`Compaction`]  of topics.
+/// A cache of the [`Compaction`] of topics.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionCache {
     /// Serializes lookups, because each one opens a connection.
@@ -86,7 +87,13 @@ impl CompactionCache {
 
     async fn refresh(self: Arc<Self>, cluster: Cluster, key: TopicKey) {
         let _lookup = self.lookup.lock().await;
-        let answer = cluster.is_compacted(&key.0).await;
+        let answer = match cluster.read_settings(&key.0).await {
+            Ok(SettingsLookup::Unread) => {
+                Err("the broker answered with a retriable error".to_owned())
+            }
+            Ok(settings) => Ok(settings.compacts()),
+            Err(error) => Err(error.to_string()),
+        };
         let mut entries = self.entries.lock();
         self.refreshed.notify_waiters();
         let Some(entry) = entries.get_mut(&key) else {

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Once, OnceLock};
 
+use sizegate_config::Lifetime;
 use sizegate_policy::{ClaimRules, TicketRule, TopicPolicy};
 use sizegate_telemetry::{ClaimCounts, ClaimMetrics};
 use uuid::Uuid;
@@ -62,6 +63,8 @@ pub(crate) struct ClaimTopic {
     /// The topic's id; nil if it is unknown.
     pub id: Uuid,
     pub logs_share_refusal: Once,
+    /// The `lifetime` of the topic's rule, if it has one.
+    lifetime: Option<Lifetime>,
     metrics: Arc<ClaimMetrics>,
     counts: OnceLock<Arc<ClaimCounts>>,
 }
@@ -86,7 +89,14 @@ impl ClaimTopic {
             metrics: Arc::clone(metrics),
             counts: OnceLock::new(),
             logs_share_refusal: Once::new(),
+            lifetime: tickets.lifetime,
         }))
+    }
+
+    /// Returns whether the topic is assumed to be compacted if sizegate may not describe it. Only a topic without a rule is judged by
+    /// its store, because a rule by age then uses the reference store too.
+    pub(crate) fn may_be_compacted(&self, is_in_reference_store: impl FnOnce() -> bool) -> bool {
+        self.lifetime != Some(Lifetime::Age) && is_in_reference_store()
     }
 
     /// Returns the topic's counters. They are created on first use, so that topics without tickets have no series.

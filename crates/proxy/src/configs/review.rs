@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use sizegate_config::{Rule, TopicConfig};
 use sizegate_policy::families::opening;
-use sizegate_policy::findings::{ClusterFacts, Setting, TopicFacts};
-use sizegate_policy::lifetime::{RetentionChange, RetentionOverrides, RetentionSettings};
+use sizegate_policy::findings::{ClusterFacts, TopicFacts};
+use sizegate_policy::lifetime::RetentionChange;
 use sizegate_policy::topic_config::{Breach, KnownConfigs};
 use sizegate_policy::{
     ClientRules, ConfigChange, ConfigRequestKind, Enforcement, Policy, Refusal, findings, lifetime,
@@ -282,16 +282,10 @@ impl<'a> Review<'a> {
             {
                 continue;
             }
-            let (before, overrides) = topic.map_or_else(Default::default, retention_of);
-            let ops = self.request.retention_ops(index);
             let retention = RetentionChange {
                 change,
-                ops,
-                before: topic.map(|_| before),
-                after: before.after(change.manner, overrides, ops),
-                is_readable: self
-                    .cluster()
-                    .is_some_and(|it| it.may_read_once_created(&change.name)),
+                ops: self.request.retention_ops(index),
+                cluster: self.cluster(),
             };
             let action = self.action(Action::Reject);
             let id = || self.shared.next_refusal_id();
@@ -353,15 +347,4 @@ const fn enforcement(action: Action) -> Enforcement {
         Action::Observe => Enforcement::Observed,
         Action::Reject | Action::Offload | Action::Redeem | Action::Divert => Enforcement::Refused,
     }
-}
-
-/// Returns a topic's retention settings, and which of them are topic-level overrides.
-fn retention_of(facts: &TopicFacts) -> (RetentionSettings, RetentionOverrides) {
-    let kept = &facts.kept;
-    let overrides = RetentionOverrides {
-        retention_ms: kept.retention_ms.as_ref().is_some_and(Setting::is_override),
-        segment_ms: kept.segment_ms.as_ref().is_some_and(Setting::is_override),
-        cleanup: kept.cleanup.as_ref().is_some_and(Setting::is_override),
-    };
-    (kept.settings(), overrides)
 }

@@ -21,7 +21,9 @@ use super::evaluator::Evaluator;
 use super::inspect::inspect_deferred;
 use super::lookups::confirm;
 use super::rewrite::Rewriter;
-use super::state::{Access, Confirmation, FrameLimit, Moved, Outcome, Phase, Progress, Resolution};
+use super::state::{
+    Access, Confirmation, FrameLimit, Moved, OffloadError, Outcome, Phase, Progress, Resolution,
+};
 use crate::client::ClientInfo;
 use crate::memory::budget::Lease;
 use crate::pipeline::Context;
@@ -260,6 +262,9 @@ fn predict(outcome: &Outcome) -> DryRunResult {
                     .collect();
             }
         },
+        Outcome::OffloadError(_, OffloadError::Unread(_)) => {
+            result.fate = PredictedVerdict::LeftToBroker
+        }
         // The batch has an invalid ticket, or cannot be offloaded.
         Outcome::OffloadError(..) => result.fate = PredictedVerdict::Refused,
         Outcome::Pass

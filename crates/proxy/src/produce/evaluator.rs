@@ -9,7 +9,7 @@ use sizegate_protocol::inspect::BatchMaxima;
 use sizegate_protocol::wire::produce::ProduceLayout;
 
 use super::sampling::ChosenBatch;
-use super::state::{Acks, BrokerErrors, Duplicates, Evaluated, FailedBatches};
+use super::state::{Acks, Attempts, BrokerErrors, Duplicates, Evaluated, FailedBatches};
 use crate::pipeline::Context;
 use crate::shared::Shared;
 use crate::topics::TopicHandle;
@@ -41,6 +41,7 @@ pub(crate) struct Evaluator {
     pub(super) failed: FailedBatches,
     /// The broker's retriable errors that later requests may still overtake.
     pub(super) broker_errors: BrokerErrors,
+    pub(super) attempts: Attempts,
     /// The sizes of the request's only batch, if the caller has measured it. Only a dry run sets this.
     pub(super) measures: Option<BatchMaxima>,
     /// The acknowledgement of the split request whose parts are being read.
@@ -63,6 +64,7 @@ impl Evaluator {
             ticket_topics: Vec::new(),
             failed: FailedBatches::default(),
             broker_errors: BrokerErrors::default(),
+            attempts: Attempts::default(),
             measures: None,
             split: None,
         }

@@ -501,9 +501,15 @@ impl ProduceHandler {
         let Evaluator {
             failed,
             broker_errors,
+            attempts,
             ..
         } = &self.evaluator;
-        total([failed.memory_bytes(), broker_errors.memory_bytes(), merged])
+        total([
+            failed.memory_bytes(),
+            broker_errors.memory_bytes(),
+            attempts.memory_bytes(),
+            merged,
+        ])
     }
 }
 

@@ -30,6 +30,7 @@ pub use self::divert::fuzzing;
 pub(super) use self::offload::select_values;
 pub(super) use self::offload::verify;
 use self::plan::{Effect, Job, Obstacle};
+use self::settings::{Settings, await_families};
 use super::deadline::{after, deadline};
 use super::evaluate::{NO_MEMORY, UNAUTHORIZED};
 use super::permissions::Permissions;
@@ -60,6 +61,7 @@ struct Turn {
     pub cpu: CpuShare,
     pub deadline: Instant,
     pub diverter: Diverter,
+    pub settings: Settings,
 }
 
 impl Rewriter {
@@ -80,12 +82,18 @@ impl Rewriter {
             .find(|batch| batch.kind == RewriteKind::Offload && !is_observed(batch))
         {
             offload::confirm_cluster(&self.shared, offloaded.node_id, deadline).await;
+            // A dry run has its families from the start.
+            if self.permissions.is_some() {
+                await_families(&self.shared, deadline).await;
+            }
         }
+        let settings = Settings::read(&self.shared, &batches, deadline).await;
         let diverter = Diverter::new(self.frame.len());
         let turn = Mutex::new(Turn {
             cpu,
             deadline,
             diverter,
+            settings,
         });
         let (mut batches, mut running) =
             (batches.into_iter().map(Arc::new), FuturesUnordered::new());
@@ -174,31 +182,42 @@ impl Rewriter {
         // With `acks=0`, the client cannot be told to retry.
         let may_inline =
             on_failure == Some(StoreFailureAction::InlineIfFits) || !batch.acks.client_waits();
-        let attempt = match obstacle {
+        let is_waived = matches!(obstacle, Obstacle::StoredUnchanged);
+        // `retriable` is the error for a batch that cannot be forwarded as it is.
+        let (attempt, mut retriable) = match obstacle {
             Obstacle::Over(refusal) => return *refusal,
             Obstacle::Divert(error) => return over(batch, Attempt::NotDiverted(error)),
             Obstacle::Forged(record, reason) => {
                 return offload_error(OffloadError::Forged(record, reason));
             }
-            Obstacle::Store(failure) if may_inline => Some(Attempt::Inline(failure)),
-            Obstacle::Store(failure) => return offload_error(OffloadError::Failed(failure)),
-            Obstacle::TooLargeToOffload => Some(Attempt::TooLargeToOffload),
-            Obstacle::Outlives(topic) => Some(Attempt::Outlives(topic)),
-            Obstacle::NothingToOffload => None,
+            Obstacle::Store(failure) => (
+                Some(Attempt::Inline(failure.clone())),
+                Some(OffloadError::Failed(failure)),
+            ),
+            Obstacle::Unread(topic) => (None, Some(OffloadError::Unread(topic))),
+            Obstacle::TooLargeToOffload => (Some(Attempt::TooLargeToOffload), None),
+            Obstacle::Outlives(outliving) => (Some(Attempt::Outlives(outliving)), None),
+            Obstacle::NothingToOffload | Obstacle::StoredUnchanged => (None, None),
         };
+        if let Some(error) = retriable.take_if(|_| !may_inline) {
+            return offload_error(error);
+        }
         // The batch may exceed only the offload threshold, which is not a limit.
         let (job, turn) = (self.job(batch), turn.lock().await);
         let (cpu, bytes) = (&turn.cpu, job.records.len() as u64);
         let judging = cpu.run(Role::Producer, bytes, move |scratch| {
             job.judge_reported(&job.records, scratch)
         });
-        match (judging.await.unwrap_or(NO_MEMORY), attempt) {
-            (outcome @ Outcome::Over(..), Some(Attempt::Inline(failure)))
-                if outcome.is_refused() =>
-            {
-                offload_error(OffloadError::Failed(failure))
+        match (judging.await.unwrap_or(NO_MEMORY), retriable) {
+            (outcome @ Outcome::Over(..), Some(error)) if outcome.is_refused() => {
+                offload_error(error)
             }
-            (mut outcome, attempt) => {
+            (Outcome::Over(measured, violation), _)
+                if is_waived && !measured.topic.policy.is_inherited(&violation) =>
+            {
+                Outcome::Within(batch.measured.clone())
+            }
+            (mut outcome, _) => {
                 if let Outcome::Within(measured) | Outcome::Over(measured, _) = &mut outcome {
                     measured.attempt = attempt.map(Box::new);
                 }

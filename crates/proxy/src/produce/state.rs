@@ -1,6 +1,7 @@
 //! The data that passes between the stages of the Produce pipeline. Nothing here does I/O.
 
 mod acks;
+mod attempts;
 mod broker_errors;
 mod duplicates;
 mod failed_batches;
@@ -10,6 +11,7 @@ mod phase;
 mod progress;
 mod rewrite;
 
+pub(crate) use self::attempts::Attempts;
 pub(crate) use self::broker_errors::BrokerErrors;
 pub(crate) use self::duplicates::Duplicates;
 pub(crate) use self::failed_batches::{FailedBatches, Key};

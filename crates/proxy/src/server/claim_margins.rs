@@ -77,7 +77,7 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
             }
             None => false,
         };
-        let placement = policy.placement(&topic.into(), |name| shared.cluster.retention(name));
+        let placement = policy.placement(topic, |name| shared.cluster.settings(name));
         let may_expire = match placement {
             Some(Placement::Store(StoreKind::Reference)) => policy.expiring_copies(topic).is_some(),
             _ => policy.expiring_tickets(topic).is_some(),

@@ -5,7 +5,6 @@
 use std::collections::{BTreeSet, HashMap};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -66,7 +65,7 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
             logged_unusable = unusable;
         }
         if are_topics_read {
-            shared.is_grouped.store(true, Ordering::Relaxed);
+            let _ = shared.grouped.set(());
             tokio::time::sleep(
                 elapsed
                     .saturating_add(clock::since(started))

@@ -128,6 +128,11 @@ impl Cache {
         self.pending.contains_key(key) || self.cached.contains(key) || self.lost.contains(key)
     }
 
+    /// Returns whether a value has arrived and not expired, without marking it as used.
+    pub(super) fn has_value(&self, key: &ValueKey, now: Instant) -> bool {
+        self.cached.peek(key).is_some_and(|it| !it.is_expired(now))
+    }
+
     /// Looks up the record of a loss that has not expired.
     pub(super) fn find_lost(&self, key: &ValueKey, now: Instant) -> Option<Arc<ReadState>> {
         let lost = self.lost.peek(key).filter(|lost| now < lost.until)?;

@@ -39,6 +39,8 @@ pub struct PendingValue {
     /// The timestamp of the subscriber's ticket.
     ticket_ms: u64,
     loss: Arc<KnownLoss>,
+    /// The time of the loss, if this subscription only repeats a finding.
+    found_at: Option<Instant>,
 }
 
 /// The loss or erasure of a read's object. Tickets from before and after an erasure share the read, but not its outcome.
@@ -46,8 +48,8 @@ pub struct PendingValue {
 struct KnownLoss {
     /// The first ticket timestamp that is not erased; 0 if no erasure is known.
     end_ms: AtomicU64,
-    /// The reason why the read has given up.
-    failure: OnceLock<Failure>,
+    /// The reason why the read has given up, and the time at which it did.
+    failure: OnceLock<(Failure, Instant)>,
 }
 
 impl KnownLoss {
@@ -67,10 +69,11 @@ impl LossWatch {
     /// Returns the finished read, if the value is lost or erased. A watch on the result never reports a loss, so that a finding
     /// cannot be passed on indefinitely.
     pub fn found(&self) -> Option<PendingValue> {
-        let failure = if self.loss.has_erased(self.ticket_ms) {
-            Failure::erased()
+        let (failure, found_at) = if self.loss.has_erased(self.ticket_ms) {
+            (Failure::erased(), None)
         } else {
-            self.loss.failure.get()?.clone()
+            let (failure, at) = self.loss.failure.get()?;
+            (failure.clone(), Some(*at))
         };
         Some(PendingValue {
             progress: watch::channel(ReadProgress::Lost(failure)).1,
@@ -78,6 +81,7 @@ impl LossWatch {
             pins: Weak::new(),
             ticket_ms: self.ticket_ms,
             loss: Arc::default(),
+            found_at,
         })
     }
 }
@@ -112,6 +116,21 @@ impl PendingValue {
             }
             progress => progress.clone(),
         }
+    }
+
+    /// Returns the time at which the value was found missing or corrupt. An erasure has none, because it is final.
+    pub fn lost_at(&self) -> Option<Instant> {
+        let (_, given_up_at) = self.loss.failure.get().cloned().unzip();
+        let is_erased = self.loss.has_erased(self.ticket_ms);
+        self.found_at.or(given_up_at).filter(|_| !is_erased)
+    }
+
+    /// Waits until the first attempt has ended.
+    pub async fn first_attempt(&mut self) {
+        let _ = self
+            .progress
+            .wait_for(|it| !matches!(it, ReadProgress::Begun))
+            .await;
     }
 
     /// Returns the last failure if the read is being retried.
@@ -178,7 +197,9 @@ impl ReadState {
 
     /// Ends the read, because its value is lost.
     pub(super) fn give_up(&self, failure: Failure) {
-        self.loss.failure.get_or_init(|| failure.clone());
+        self.loss
+            .failure
+            .get_or_init(|| (failure.clone(), Instant::now()));
         self.progress.send_replace(ReadProgress::Lost(failure));
     }
 
@@ -232,6 +253,7 @@ impl ReadState {
             is_collected: Arc::clone(&self.is_collected),
             pins: Arc::downgrade(&self.pins),
             ticket_ms: ticket.at_ms.unwrap_or(0),
+            found_at: None,
             loss: Arc::clone(&self.loss),
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! Invariant: those of [`RepeatCounter`] apply.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use sizegate_protocol::text::first_chars;
 use tracing::{info, warn};
 
@@ -19,6 +21,7 @@ pub struct OffloadLog {
     done: RepeatCounter<Key, Amount>,
     failed: RepeatCounter<FailureKey, ()>,
     too_large: RepeatCounter<String, ()>,
+    has_logged_denial: AtomicBool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -77,6 +80,18 @@ impl OffloadLog {
                 "an offloaded value may be too large for consumers with default settings, which would get stuck on \
                  it: raise librdkafka's receive.message.max.bytes ({DEFAULT_RECEIVE_BYTES} by default), franz-go's \
                  BrokerMaxReadBytes or sarama's MaxResponseSize above the value's size"
+            );
+        }
+    }
+
+    /// Warns once that values go to the reference store only because this topic's retention may not be read.
+    pub fn log_denied_settings(&self, topic: &str) {
+        if !self.has_logged_denial.swap(true, Ordering::Relaxed) {
+            warn!(
+                target: "sizegate::offload",
+                topic,
+                "sizegate may not read the topic's retention, so values go to claim_check.reference_store and never expire by \
+                 age, as for any such topic: grant cluster.admin DescribeConfigs on the topics, or schedule `sizegate claim gc`"
             );
         }
     }

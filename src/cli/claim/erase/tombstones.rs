@@ -46,7 +46,7 @@ impl Tombstones {
         }
         let mut found = Self::default();
         for (topic, partitions) in topics {
-            let unread = match cluster.is_compacted(topic).await {
+            let unread = match cluster.read_settings(topic).await.map(|it| it.compacts()) {
                 Ok(Some(false)) => None,
                 Ok(Some(true)) => {
                     let added = found.add_latest(cluster, topic, &partitions).await;

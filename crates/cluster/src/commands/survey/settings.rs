@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::protocol::StrBytes;
 use sizegate_policy::findings::{
-    BrokerFacts, Cleanup, Setting, SettingSource, Synonym, TopicFacts, TopicRetention,
+    BrokerFacts, Cleanup, ConfigLookup, Setting, SettingSource, Synonym, TopicFacts, TopicRetention,
 };
 use sizegate_protocol::vocabulary::{
     CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
@@ -19,6 +19,9 @@ use sizegate_protocol::vocabulary::{
 use crate::cache::limits::{LearnedLimit, Origin};
 use crate::cache::topic::Topic;
 use crate::cache::topic_configs::TopicConfigs;
+
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 3_600_000;
 
 /// The configs to request for a topic or a broker, each with the function that stores it in the facts.
 pub(super) struct Table<Facts: 'static>(&'static [Row<Facts>]);
@@ -74,6 +77,30 @@ pub(super) const BROKER: Table<BrokerFacts> = Table(&[
     ("fetch.max.bytes", |broker, config| {
         broker.fetch_max_bytes = setting(config, number)
     }),
+    // A topic's synonyms lack these defaults unless they are set in milliseconds. The finest unit that is set applies.
+    ("log.retention.hours", |broker, config| {
+        set_time(&mut broker.default_retention.retention_ms, config, HOUR_MS)
+    }),
+    ("log.retention.minutes", |broker, config| {
+        set_time(
+            &mut broker.default_retention.retention_ms,
+            config,
+            MINUTE_MS,
+        )
+    }),
+    ("log.retention.ms", |broker, config| {
+        set_time(&mut broker.default_retention.retention_ms, config, 1)
+    }),
+    ("log.roll.hours", |broker, config| {
+        set_time(&mut broker.default_retention.segment_ms, config, HOUR_MS)
+    }),
+    ("log.roll.ms", |broker, config| {
+        set_time(&mut broker.default_retention.segment_ms, config, 1)
+    }),
+    ("log.cleanup.policy", |broker, config| {
+        let cleanup = config.value.as_deref().and_then(Cleanup::read);
+        broker.default_retention.cleanup = cleanup.map(|it| (it.deletes, it.compacts))
+    }),
 ]);
 
 impl<Facts> Table<Facts> {
@@ -82,18 +109,22 @@ impl<Facts> Table<Facts> {
         self.0.iter().map(|(name, _)| *name).collect()
     }
 
-    /// Stores the configs of a response in `facts`.
+    /// Stores the configs of a response in `facts`, in the table's order.
     pub(super) fn fill(&self, facts: &mut Facts, configs: &[DescribeConfigsResourceResult]) {
-        for config in configs {
-            if let Some((_, set)) = self
-                .0
-                .iter()
-                .find(|(name, _)| *name == config.name.as_str())
-            {
+        for (name, set) in self.0 {
+            if let Some(config) = configs.iter().find(|it| it.name.as_str() == *name) {
                 set(facts, config);
             }
         }
     }
+}
+
+/// Replaces a time if the config has a value, which counts units of `unit_ms`.
+fn set_time(time_ms: &mut Option<i64>, config: &DescribeConfigsResourceResult, unit_ms: i64) {
+    let units = config.value.as_deref().and_then(number::<i64>);
+    *time_ms = units
+        .map(|units| units.saturating_mul(unit_ms))
+        .or(*time_ms);
 }
 
 pub(super) fn number<T: FromStr>(value: &str) -> Option<T> {
@@ -139,7 +170,11 @@ pub(super) fn setting<T: Copy>(
 }
 
 /// Converts a cached topic to facts. The cache does not hold the chain behind the broker's value.
-pub(super) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> TopicFacts {
+pub(super) fn known_facts(
+    topic: &Topic,
+    lookup: ConfigLookup,
+    inherited: Option<TopicConfigs>,
+) -> TopicFacts {
     let own = topic.reading();
     let inherited = inherited.unwrap_or_default();
     let setting = |limit: Option<LearnedLimit>, default: Option<LearnedLimit>| {
@@ -170,6 +205,7 @@ pub(super) fn known_facts(topic: &Topic, inherited: Option<TopicConfigs>) -> Top
     TopicFacts {
         name: Arc::clone(&topic.name),
         is_internal: topic.is_internal,
+        lookup,
         max_message_bytes: setting(own.max_message_bytes, inherited.max_message_bytes),
         segment_bytes: setting(own.segment_bytes, inherited.segment_bytes),
         max_decompressed_message_bytes: setting(

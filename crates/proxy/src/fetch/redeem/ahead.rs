@@ -127,7 +127,7 @@ impl ReadAhead {
             };
             let is_lost = claims
                 .fallbacks()
-                .is_lost(&opened.record_id(offset, Some(wanted)));
+                .is_lost(&opened.record_id(offset, Some(wanted)), wanted);
             if !is_lost && !claims.handle().values().read_ahead(wanted) {
                 return;
             }

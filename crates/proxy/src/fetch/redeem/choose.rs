@@ -7,11 +7,12 @@ use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::count::Count as _;
 use sizegate_store::{Failure, PendingValue, ReadProgress, WantedValue};
+use sizegate_ticket::StoreKind;
 
 use super::encode::max_encoded_bytes;
 use super::job::Job;
 use super::scan::{MAX_TICKETS, OpenedPartition, ScannedBatch, TicketBatch, TicketStatus};
-use crate::claims::{Claims, RecordId};
+use crate::claims::{Claims, LOSS_TTL, RecordId};
 
 /// The number of failing reads after which no further ticket of a share consumer's partition is selected.
 const MAX_BLOCKED_TICKETS: usize = 64;
@@ -36,6 +37,8 @@ pub(super) struct ChosenTicket {
     /// The identity of its record.
     pub id: RecordId,
     pub state: TicketState,
+    /// An earlier read that found the value lost, so long ago that `state` reads it again.
+    pub old_loss: Option<PendingValue>,
 }
 
 impl ChosenTicket {
@@ -89,9 +92,12 @@ impl Capacity<'_> {
     }
 
     /// Returns the state of a record whose value was already found to be lost.
-    fn fallback_state(&self, id: &RecordId) -> Option<TicketState> {
+    fn fallback_state(&self, id: &RecordId, wanted: &WantedValue) -> Option<TicketState> {
         let fallbacks = self.claims.fallbacks();
-        if fallbacks.is_lost(id) {
+        if !fallbacks.is_recently_lost(id, wanted) {
+            return None;
+        }
+        if fallbacks.is_written(id) {
             return Some(TicketState::Resolved(Resolution::Skipped));
         }
         fallbacks
@@ -275,23 +281,27 @@ fn choose_record(
         record,
         id,
         state,
+        old_loss: None,
     };
     let id = |wanted| opened.id_of(batch, parts, wanted);
     let values = capacity.claims.handle().values();
-    let mut known_loss = None;
+    let (mut known_loss, mut old_loss) = (None, None);
     let value_bytes = match status {
         Some(TicketStatus::Unverifiable(failure)) => {
             return Choice::Blocked(ticket(id(None), TicketState::Unverifiable(failure.clone())));
         }
         Some(TicketStatus::Redeemable(wanted)) => {
             let id = id(Some(wanted));
-            if let Some(state) = capacity.fallback_state(&id) {
+            if let Some(state) = capacity.fallback_state(&id, wanted) {
                 return Choice::Selected(Some(ticket(id, state)));
             }
-            known_loss = opened
+            let mut finding = opened
                 .findings
                 .loss(&id)
-                .or_else(|| values.find_loss(wanted));
+                .filter(|_| !values.is_cached(wanted));
+            old_loss =
+                finding.take_if(|it| it.lost_at().is_some_and(|at| at.elapsed() >= LOSS_TTL));
+            known_loss = finding.or_else(|| values.find_loss(wanted));
             let claims = capacity.claims;
             if let Some(lost) =
                 known_loss.take_if(|lost| is_skipped(claims, opened, &id, wanted, lost))
@@ -314,7 +324,10 @@ fn choose_record(
                 return Choice::NoRoom;
             };
             let is_blocked = may_block(opened, wanted, &waiting);
-            let reading = ticket(id(Some(wanted)), TicketState::Reading(waiting));
+            let reading = ChosenTicket {
+                old_loss,
+                ..ticket(id(Some(wanted)), TicketState::Reading(waiting))
+            };
             if is_blocked {
                 return Choice::Blocked(reading);
             }
@@ -346,7 +359,10 @@ fn is_skipped(
     let falls_back = || {
         wanted.unverified.is_none()
             && topic.rules.on_loss(failure.class) == UnredeemedAction::Fallback
-            && claims.fallbacks().is_likely_to_accept(id, wanted.store)
+            && claims.fallbacks().is_likely_to_accept(
+                id,
+                topic.may_be_compacted(|| wanted.store == StoreKind::Reference),
+            )
     };
     opened.requested.is_ordered() && (failure.is_erased() || falls_back())
 }

@@ -10,8 +10,9 @@ use futures_util::{FutureExt, StreamExt};
 use sizegate_cluster::NewRecord;
 use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::RecordParts;
-use sizegate_store::{Failure, PendingValue, ValuePin, WantedValue};
-use sizegate_ticket::{FailureClass, OpenBatch, fallback_record};
+use sizegate_store::{Failure, PendingValue, ReadProgress, ValuePin, WantedValue};
+use sizegate_ticket::{FailureClass, OpenBatch, StoreKind, fallback_record};
+use tokio::time::Instant;
 
 use super::build::leads_to_more;
 use super::choose::{ChosenPartition, ChosenTicket, Resolution, TicketState};
@@ -29,6 +30,7 @@ struct TicketIndex {
 
 /// Resolves as many tickets as the deadlines allow.
 pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines: &Deadlines) {
+    recheck_old_losses(chosen, deadlines.all_values).await;
     let mut waiting: FuturesUnordered<_> = chosen
         .iter()
         .enumerate()
@@ -85,6 +87,24 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
     if !has_other_records && !delivers_records(chosen) && !chosen.iter().any(leads_to_more) {
         // A client that receives no record would repeat its request immediately.
         tokio::time::sleep_until(deadlines.empty_response).await;
+    }
+}
+
+/// Waits for the reads that check an old loss, whatever other records the response has. Unless such a read has a result by the
+/// deadline, the old one applies, or a slow consumer would stay behind the value until its backlog ends.
+async fn recheck_old_losses(chosen: &mut [ChosenPartition], deadline: Instant) {
+    for ticket in chosen.iter_mut().flat_map(|it| &mut it.tickets) {
+        if let (Some(old_loss), TicketState::Reading(read)) =
+            (ticket.old_loss.take(), &mut ticket.state)
+        {
+            let _ = tokio::time::timeout_at(deadline, read.first_attempt()).await;
+            if matches!(
+                read.progress(),
+                ReadProgress::Begun | ReadProgress::Again(_)
+            ) {
+                *read = old_loss;
+            }
+        }
     }
 }
 
@@ -201,20 +221,21 @@ impl PendingTicket {
             Ok(value) => return Resolution::Original(value),
             Err(failure) => failure,
         };
+        let lost_at = waiting.lost_at().unwrap_or_else(Instant::now);
         if self.wanted.unverified.is_some()
             && matches!(failure.class, FailureClass::Missing | FailureClass::Erased)
         {
             return Resolution::Unverified(failure);
         }
         match self.topic.rules.on_loss(failure.class) {
-            _ if failure.is_erased() => self.fall_back(failure).await,
+            _ if failure.is_erased() => self.fall_back(failure, lost_at).await,
             UnredeemedAction::Hold => Resolution::Held(failure),
             UnredeemedAction::Pass => Resolution::Explained(failure),
-            UnredeemedAction::Fallback => self.fall_back(failure).await,
+            UnredeemedAction::Fallback => self.fall_back(failure, lost_at).await,
         }
     }
 
-    async fn fall_back(&self, failure: Failure) -> Resolution {
+    async fn fall_back(&self, failure: Failure, lost_at: Instant) -> Resolution {
         let Some(claims) = &self.shared.claims else {
             return std::future::pending().await;
         };
@@ -223,7 +244,11 @@ impl PendingTicket {
             wanted: self.wanted.clone(),
             record: self.record(&failure),
             is_for_share_group: self.is_for_share_group,
+            may_be_compacted: self
+                .topic
+                .may_be_compacted(|| self.wanted.store == StoreKind::Reference),
             failure,
+            lost_at,
         };
         fallback_resolution(claims.fallbacks().write(write).await)
     }

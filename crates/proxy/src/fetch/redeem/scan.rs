@@ -99,7 +99,8 @@ impl OpenedPartition {
 
     /// Returns whether a consumer that reads in order is known to skip this value, so that it needs no room in a response.
     pub(super) fn skips(&self, claims: &Claims, offset: i64, wanted: &WantedValue) -> bool {
-        let is_lost = || (claims.fallbacks()).is_lost(&self.record_id(offset, Some(wanted)));
+        let is_lost =
+            || (claims.fallbacks()).is_lost(&self.record_id(offset, Some(wanted)), wanted);
         self.requested.is_ordered() && (is_lost() || claims.handle().values().is_erased(wanted))
     }
 }

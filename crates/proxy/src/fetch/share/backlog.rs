@@ -201,6 +201,11 @@ impl Backlog {
         i32::try_from(self.window.min(cap)).unwrap_or(i32::MAX)
     }
 
+    /// Returns whether the recent values leave room for more than this many records.
+    pub(super) fn has_outgrown(&self, records: i32) -> bool {
+        self.window > records.unsigned_abs().into()
+    }
+
     /// Adapts the window to a response that acquired `records` with `value_bytes` of offloaded values, so that the next
     /// acquisition fits into `response_bytes`.
     pub(super) fn resize_window(&mut self, records: u64, value_bytes: u64, response_bytes: u64) {

@@ -284,7 +284,10 @@ impl ShareSession {
             limits.min_bytes = asked.min_bytes.min(1);
             limits.max_records = window;
             limits.batch_size = asked.batch_size.min(window);
-            limits.acquire_mode = asked.acquire_mode.and(Some(ShareLimits::RECORD_LIMIT_MODE));
+            // In this mode, the broker sends a whole batch again for each part of it, which only large values justify.
+            if !backlog.has_outgrown(window) {
+                limits.acquire_mode = asked.acquire_mode.and(Some(ShareLimits::RECORD_LIMIT_MODE));
+            }
         }
         limits
     }

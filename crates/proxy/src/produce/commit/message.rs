@@ -55,7 +55,9 @@ impl Evaluator {
         let gain = measured.gain;
         let gain = gain.map(|(codec, percent)| RefusalNote::CodecGain(codec, percent));
         let offload = match (measured.attempt.as_deref(), &self.shared.claims) {
-            (Some(Attempt::Outlives(topic)), _) => Some(RefusalNote::Outlives(Arc::clone(topic))),
+            (Some(Attempt::Outlives(outliving)), _) => {
+                Some(RefusalNote::Outlives(outliving.clone()))
+            }
             (Some(Attempt::TooLargeWithTickets), _) => Some(RefusalNote::TooLargeWithTickets),
             (Some(Attempt::TooLargeToOffload), Some(claims)) => {
                 Some(RefusalNote::TooLargeToOffload(claims.max_offloaded_bytes()))

@@ -108,7 +108,7 @@ impl Evaluator {
         is_held
     }
 
-    /// Records the retriable errors in a response that was read at `now`.
+    /// Records the errors in a response that was read at `now`.
     pub(crate) fn record_broker_errors(
         &mut self,
         response: &ProduceResponse,
@@ -116,7 +116,11 @@ impl Evaluator {
         now: Instant,
     ) -> Result<(), Malformed> {
         for topic in &response.topics {
-            let failed = topic.partitions.iter();
+            let failed = topic.partitions.iter().filter(|it| it.error_code != 0);
+            for result in failed.clone() {
+                self.attempts
+                    .count_error(encoded_key(&topic.key, version)?, result.index);
+            }
             let failed = failed.filter(|result| is_retriable(result.error_code));
             let partitions: Vec<i32> = failed.map(|result| result.index).collect();
             if partitions.is_empty() {

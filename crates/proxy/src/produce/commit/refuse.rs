@@ -50,7 +50,7 @@ impl Evaluator {
             partition, client, ..
         } = batch;
         let obstacle = obstacle(measured);
-        let is_transient = matches!(obstacle, Some(DivertError::Transient(_)));
+        let is_transient = obstacle.as_ref().is_some_and(DivertError::is_retriable);
         // No client resends a batch after POLICY_VIOLATION.
         let is_policy = violation.limit.gate == Gate::Codec;
         let is_loop = topic.policy.error_code == ErrorCode::Auto
@@ -176,6 +176,11 @@ impl Evaluator {
     ) -> PartitionResult {
         topic.refusal_metrics(&self.shared).refused.inc();
         let log = &self.shared.offload_log;
+        let outcome = if self.acks().client_waits() {
+            "refused with NOT_ENOUGH_REPLICAS (19)"
+        } else {
+            "dropped: acks=0 has no response"
+        };
         match offload_error {
             OffloadError::Forged(record, reason) => {
                 self.shared.metrics.claims().topic(&topic.name).forged.inc();
@@ -204,12 +209,19 @@ impl Evaluator {
                 let flagged = vec![i32::try_from(record).unwrap_or(0)];
                 PartitionResult::refused(batch.partition, INVALID_RECORD, text, flagged)
             }
+            OffloadError::Unread(unread) => {
+                let problem = format!(
+                    "the settings of {unread} could not be read yet, and it may outlive the objects"
+                );
+                let advice = format!("{problem}: check the brokers and the login of cluster.admin");
+                let failure = Failure::new(FailureClass::Transient, "SettingsUnread", &advice);
+                log.log_failure(&topic.name, outcome, failure.log_fields());
+                let text = format!(
+                    "sizegate: the batch's values were not offloaded, because {problem}; retry the request"
+                );
+                PartitionResult::refused(batch.partition, NOT_ENOUGH_REPLICAS, text, Vec::new())
+            }
             OffloadError::Failed(failure) => {
-                let outcome = if self.acks().client_waits() {
-                    "refused with NOT_ENOUGH_REPLICAS (19)"
-                } else {
-                    "dropped: acks=0 has no response"
-                };
                 log.log_failure(&topic.name, outcome, failure.log_fields());
                 let text = format!(
                     "sizegate: the batch is too large to store in Kafka, and its values could not be written to the \
@@ -296,7 +308,7 @@ fn predict_diversion(measured: &Measured, violation: &Violation) -> (bool, Optio
             (true, (!has_copies).then_some(RefusalNote::WouldDivide))
         }
         (None, _) => (false, None),
-        (Some(DivertError::Transient(_)), _) => (
+        (Some(error), _) if error.is_retriable() => (
             is_record_at_fault(violation, &measured.facts),
             Some(RefusalNote::SideTopicUnchecked),
         ),

@@ -53,7 +53,7 @@ impl Evaluator {
         }
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if is_buffered && outcomes.any(|outcome| outcome.violation().is_some()) {
-            let batches = self.to_rewrite(frame, progress);
+            let batches = self.select_rewrites(frame, progress);
             if !batches.is_empty() {
                 return Ok(Phase::Rewriting(batches));
             }

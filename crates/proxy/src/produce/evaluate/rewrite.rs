@@ -41,7 +41,7 @@ pub(crate) fn divert_obstacle(measured: &Measured) -> Option<DivertError> {
 impl Evaluator {
     /// Returns the batches that diverting or offloading may fix.
     #[cold]
-    pub(super) fn to_rewrite(&self, frame: &[u8], progress: &Progress) -> Vec<ToRewrite> {
+    pub(super) fn select_rewrites(&mut self, frame: &[u8], progress: &Progress) -> Vec<ToRewrite> {
         let layout = &self.layout;
         let is_invalid = |evaluated: &Evaluated| evaluated.outcome.invalidates_request();
         if layout.has_many_tags
@@ -60,13 +60,13 @@ impl Evaluator {
         let growth_bytes = room_bytes
             .checked_div(self.evaluated.len() as u64)
             .unwrap_or(0);
+        let mut attempts = std::mem::take(&mut self.attempts);
         let candidate = |evaluated: &Evaluated| {
             let (measured, violation) = evaluated.outcome.violation()?;
             let (topic, partition_entry) = (&measured.topic, evaluated.partition_entry);
             let kind = RewriteKind::of(&topic.policy, violation).or_else(|| {
                 // Observe mode only estimates an offload, unless the retention may prevent it.
-                let is_in_doubt = topic.policy.would_offload(violation)
-                    && !matches!(topic.placement(&self.shared), Some(Placement::Store(_)));
+                let is_in_doubt = topic.policy.would_offload(violation) && self.may_outlive(topic);
                 is_in_doubt.then_some(RewriteKind::Offload)
             })?;
             let is_fixable = match kind {
@@ -82,7 +82,13 @@ impl Evaluator {
             }
             let entry = layout.partitions.get(partition_entry)?;
             let learned = progress.learned(topic);
+            let key = layout
+                .topic_key(frame, layout.topics.get(evaluated.topic_entry)?)
+                .ok()?;
+            let attempt = (kind == RewriteKind::Divert)
+                .then(|| attempts.current(key, entry.index, || self.shared.next_id()));
             Some(ToRewrite {
+                attempt,
                 kind,
                 partition_entry,
                 partition: entry.index,
@@ -103,7 +109,21 @@ impl Evaluator {
                 timeout_ms: layout.timeout_ms,
             })
         };
-        self.evaluated.iter().filter_map(candidate).collect()
+        let batches = self.evaluated.iter().filter_map(candidate).collect();
+        self.attempts = attempts;
+        batches
+    }
+
+    /// Returns whether the cached settings show that a topic or one of its members outlives the objects.
+    fn may_outlive(&self, topic: &TopicHandle) -> bool {
+        let (policy, cluster) = (self.shared.policy.load(), &self.shared.cluster);
+        let placement = (topic.policy.offload.as_ref()).map(|it| {
+            policy.placement_under(it, &topic.name, false, |name| cluster.settings(name))
+        });
+        matches!(
+            placement,
+            Some(Placement::Limited(_) | Placement::LastResort(_))
+        )
     }
 
     /// Returns a topic's cached limit if the broker probably still applies it. An older one may have been raised, and would

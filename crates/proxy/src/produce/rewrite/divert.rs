@@ -98,7 +98,7 @@ async fn reserve_and_split(
     let (shared, facts) = (&rewriter.shared, &batch.measured.facts);
     let to = match turn.diverter.failures.get(&batch.topic.policy.side_topic) {
         Some(error) => Err(error.clone()),
-        None => destination(rewriter, batch).await,
+        None => destination(rewriter, &turn.settings, batch).await,
     };
     let (mut cpu, mut last_error) = (turn.cpu.clone(), None);
     if sizegate_policy::is_record_at_fault(&batch.violation, facts) {

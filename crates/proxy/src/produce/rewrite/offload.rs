@@ -4,7 +4,9 @@
 //! Invariants: the store has acknowledged an object before its ticket is put into a request. A task that computes or
 //! uploads owns both the bytes and their memory reservation, so both are freed together even if the connection closes.
 
+mod failure;
 mod plan;
+mod target;
 mod upload;
 mod verify;
 

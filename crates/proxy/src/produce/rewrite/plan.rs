@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sizegate_policy::lifetime::Outliving;
 use sizegate_policy::{BatchFacts, RecordSummary, Size, Violation};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use sizegate_protocol::codec::{Decoders, upper_bound};
@@ -45,7 +46,12 @@ pub(crate) enum Obstacle {
     NothingToOffload,
     TooLargeToOffload,
     /// This topic or family member would keep a ticket for longer than its object.
-    Outlives(Arc<str>),
+    Outlives(Outliving),
+    /// The batch is for a member that outlives the objects, and the broker accepts it. It is exempt from the limits that its
+    /// tickets would have met.
+    StoredUnchanged,
+    /// The settings of this topic or family member are unread.
+    Unread(Arc<str>),
     /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, TicketVerifyError),
     Store(Failure),
@@ -175,6 +181,11 @@ impl Job {
             .retain(|other| other.limit.gate != violation.limit.gate);
         Obstacle::Over(Box::new(Outcome::Over(measured, violation)))
     }
+}
+
+/// Returns the size up to which sizegate's compressor shows that the broker's meets a limit. It allows 3% for their difference.
+pub(super) const fn converted_limit_bytes(limit_bytes: u64) -> u64 {
+    limit_bytes.saturating_sub(limit_bytes / 32)
 }
 
 /// Returns the size of a batch's largest record.

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sizegate_config::Decode;
+use sizegate_policy::lifetime::Outliving;
 use sizegate_policy::{BatchFacts, PLACEHOLDER_CONDITION, RefusalNote, TopicPolicy, Violation};
 use sizegate_protocol::vocabulary::Note;
 use sizegate_store::{Failure, NewObject};
 use sizegate_ticket::TicketVerifyError;
 
 use super::acks::Acks;
+use super::attempts::AttemptId;
 use super::outcome::Measured;
 use crate::topics::{Learned, TopicHandle};
 
@@ -37,6 +39,8 @@ pub(crate) struct ToRewrite {
     pub decode: Decode,
     pub acks: Acks,
     pub timeout_ms: i32,
+    /// The value that tells its copies from those of a retry; `None` if it is offloaded.
+    pub attempt: Option<AttemptId>,
 }
 
 impl ToRewrite {
@@ -157,7 +161,7 @@ pub(crate) enum Attempt {
     /// The batch would exceed the limit only with its tickets.
     TooLargeWithTickets,
     /// This topic or family member would keep a ticket for longer than its object.
-    Outlives(Arc<str>),
+    Outlives(Outliving),
     /// The store has failed, and the batch fits without offloading.
     Inline(Failure),
 }
@@ -168,6 +172,8 @@ pub(crate) enum OffloadError {
     /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, TicketVerifyError),
     Failed(Failure),
+    /// The settings of this topic or family member are unread.
+    Unread(Arc<str>),
 }
 
 /// The reason why a batch's records were not diverted. Its text completes "Nothing was diverted, because …".
@@ -222,12 +228,20 @@ pub(crate) enum DivertError {
         "the side topic {0} is compacted, and would lose records: set its cleanup.policy to delete"
     )]
     SideCompacted(Arc<str>),
-    /// A retry by the client may succeed.
+    #[error(
+        "sizegate could not read the settings of {0} yet, and it may be compacted; retry the request"
+    )]
+    Unread(Arc<str>),
     #[error("the side topic could not be written in time ({0}); retry the request")]
     Transient(String),
 }
 
 impl DivertError {
+    /// Returns whether a retry by the client may succeed.
+    pub(crate) const fn is_retriable(&self) -> bool {
+        matches!(self, Self::Unread(_) | Self::Transient(_))
+    }
+
     /// Returns the note that tells the producer about this error.
     pub(crate) fn note(&self) -> RefusalNote {
         let (kind, side_topic, needed_bytes) = match self {
@@ -246,6 +260,7 @@ impl DivertError {
             }
             Self::NoMemory => (Note::Memory, None, None),
             Self::Compacted
+            | Self::Unread(_)
             | Self::PlaceholderTooLarge
             | Self::Unreadable
             | Self::RestTooLarge

@@ -1,5 +1,9 @@
 //! Tests that no value is offloaded to an object that expires before its record, and that the predictions agree with the proxy.
 
+mod config_gate;
+mod members;
+mod unread;
+
 use std::time::UNIX_EPOCH;
 
 use serde_json::{Value, json};
@@ -41,16 +45,23 @@ fn send(address: &str, topic: &Topic, value_bytes: usize) -> Response {
     })
 }
 
-/// Sends an oversized value with librdkafka, and returns whether it was acknowledged.
-fn is_acknowledged(proxy: &Sizegate, topic: &Topic) -> bool {
-    let sent = Program::python("produce.py")
+/// Prepares librdkafka to send these values.
+fn producer(proxy: &Sizegate, topic: &Topic, values: impl std::fmt::Display) -> Program {
+    Program::python("produce.py")
         .arg("client", "confluent")
         .arg("bootstrap", proxy.bootstrap())
         .arg("topic", &topic.name)
         .arg("keyed", true)
-        .arg("values", OVERSIZED_BYTES)
-        .run();
-    sent.lines_where("ok", true).len() == 1
+        .arg("values", values)
+}
+
+fn succeeds(producer: Program) -> bool {
+    producer.run().lines_where("ok", true).len() == 1
+}
+
+/// Sends an oversized value with librdkafka, and returns whether it was acknowledged.
+fn is_acknowledged(proxy: &Sizegate, topic: &Topic) -> bool {
+    succeeds(producer(proxy, topic, OVERSIZED_BYTES))
 }
 
 fn objects(deployment: &Deployment) -> [usize; 2] {
@@ -133,42 +144,6 @@ fn a_longer_retention_of_the_store_resumes_offloading_by_age() {
         assert_eq!(is_acknowledged(&deployment.start(), &topic), is_offloaded);
     }
     assert_eq!(objects(&deployment), [1, 0]);
-}
-
-#[test]
-fn a_dead_letter_topic_that_outlives_the_store_stops_its_main_topic_but_refuses_nothing() {
-    let mut deployment = deploy();
-    let main = deployment.create_topic("", 1, &WEEK);
-    let member = deployment.create_topic("-dlt", 1, &[MONTH, ("max.message.bytes", "400000")]);
-    deployment.rules += &format!(
-        "families: {{members: [{{main: {}, dead_letter: [{}], writer_max_request_size: none}}]}}\n",
-        main.name, member.name
-    );
-    let proxy = deployment.start();
-    let checked = claim_text(&deployment.yaml(), &["retention-check"], 1);
-    assert_mentions(&checked.out, &member.name);
-
-    let refused = send(&proxy.bootstrap(), &main, OVERSIZED_BYTES);
-    assert_eq!(refused.code, MESSAGE_TOO_LARGE);
-    assert_mentions(
-        &format!("{refused:?}"),
-        &format!("{} keeps records for longer", member.name),
-    );
-    assert_eq!(explained(&deployment, &main, OVERSIZED_BYTES).0, 1);
-    assert_eq!(send(&proxy.bootstrap(), &member, FITTING_BYTES).code, 0);
-    assert_eq!(objects(&deployment), [0, 0]);
-    // The broker would refuse this dead letter.
-    assert_eq!(send(&proxy.bootstrap(), &member, 500_000).code, 0);
-    assert_eq!(explained(&deployment, &member, 500_000).0, 0);
-    assert_eq!(objects(&deployment), [1, 0]);
-
-    deployment.stores = both_stores(&deployment.store, &deployment.reference);
-    let proxy = deployment.start();
-    assert!(is_acknowledged(&proxy, &main) && is_acknowledged(&proxy, &member));
-    assert_eq!(objects(&deployment), [2, 1]);
-    // The dead letter that was offloaded by age still expires.
-    let checked = claim_text(&deployment.yaml(), &["retention-check"], 1);
-    assert_mentions(&checked.out, &member.name);
 }
 
 #[test]

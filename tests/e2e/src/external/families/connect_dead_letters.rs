@@ -4,8 +4,12 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
+use sizegate_test_support::guide::Guide;
 use sizegate_test_support::programs::{Running, properties, worker_properties};
+use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Connection, Kafka, Program, Sizegate, Topic, command, eventually};
+
+use crate::external::claim::delivery::claim_check;
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 const VERSION: &str = "4.3.0";
@@ -194,4 +198,72 @@ fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
     let sent = send(&through, &main, "1048300,900000");
     assert!(sent[0]["ok"] == false && sent[1]["ok"] == true, "{sent:?}");
     arrived(2);
+}
+
+/// Follows the guide for one connector, and offloads another's topics without declaring the family. Both dead-letter topics keep
+/// their records for longer than the store keeps objects.
+#[test]
+fn a_dead_letter_topic_of_thirty_days_receives_the_dead_letters_of_offloaded_values() {
+    let (kafka, store) = (Kafka::shared(VERSION), Store::folder());
+    let [declared, detected] = ["declared", "detected"].map(|stem| Pair::new(kafka, stem));
+    for pair in [&declared, &detected] {
+        kafka.alter_topic_config(&pair.dead.name, &[("retention.ms", Some("2592000000"))]);
+    }
+    let guide = Guide::read("docs/applications.md").part("Kafka Connect and Debezium");
+    let mut step = guide
+        .replace("scans", &declared.main.name)
+        .steps()
+        .remove(0);
+    let producer = "producer.override.max.request.size=10100000";
+    step.expect(producer);
+    let other_rule = format!(
+        "  - {{name: other, topics: [{}, {}], limits: {{record_bytes: 64KiB}}, action: offload}}\n",
+        detected.main.name, detected.dead.name
+    );
+    let yaml = claim_check(&store.yaml()) + &step.take("yaml") + &other_rule;
+    let sizegate = Sizegate::start(kafka, &yaml);
+    let through = sizegate.bootstrap();
+    let running = start_sinks(
+        &through,
+        &[
+            (&declared.main.name, &declared.dead.name, &[producer]),
+            (&detected.main.name, &detected.dead.name, &[producer]),
+        ],
+    );
+    let arrived = |pair: &Pair, count| {
+        eventually(HANG_TIMEOUT, "the dead letters arrive", || {
+            let log = std::fs::read_to_string(running.dir().join("stderr")).unwrap_or_default()
+                + &running.output_tail();
+            assert!(
+                running.is_running() && !log.contains("Could not produce message"),
+                "{log}"
+            );
+            (kafka.latest_offset(&pair.dead.name, 0) == count).then_some(())
+        });
+        // Only the main topics have objects.
+        assert!(!store.keys().iter().any(|key| key.contains(&pair.dead.name)));
+    };
+    for pair in [&declared, &detected] {
+        assert_eq!(send(&through, &pair.main, "270000")[0]["ok"], true);
+        arrived(pair, 1);
+    }
+    assert_eq!(store.keys().len(), 2);
+
+    // The dead letter of a larger value would not fit, until the member's limit is raised as the guide says.
+    let refused = send(&through, &declared.main, "5000000").remove(0);
+    assert!(
+        refused["text"]
+            .to_string()
+            .contains("its dead letter would not fit"),
+        "{refused}"
+    );
+    step.expect("raise its `max.message.bytes` to 10,100,000");
+    kafka.alter_topic_config(
+        &declared.dead.name,
+        &[("max.message.bytes", Some("10100000"))],
+    );
+    eventually(HANG_TIMEOUT, "the new limit applies", || {
+        (send(&through, &declared.main, "5000000")[0]["ok"] == true).then_some(())
+    });
+    arrived(&declared, 2);
 }

@@ -122,11 +122,15 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
         let size = (LIMIT + 7 + 7 + 2 + 3 + 11).to_string();
         let client = Connection::open(sizegate.node(1)).client_id.unwrap();
         let listed = &sizegate.json("/api/v1/refusals")["refusals"][0];
+        let attempt = copies[0]["headers"][3].as_str().unwrap();
+        assert!(attempt.ends_with("/0"), "{attempt}");
         assert_eq!(
             copies[0]["headers"],
             serde_json::json!([
                 "trace",
                 "abc",
+                "sizegate.attempt",
+                attempt,
                 "sizegate.sequence",
                 "",
                 "sizegate.topic_id",

@@ -58,6 +58,10 @@ fn the_claim_check_costs_no_record_from_the_rollout_to_its_removal() {
     for topic in families::MEMBERS.into_iter().chain(["logs", "payments"]) {
         reader.kafka.create_topic(topic, 1, 1, &[]);
     }
+    let month = [("retention.ms", Some("2592000000"))];
+    reader
+        .kafka
+        .alter_topic_config(families::DEAD_LETTERS, &month);
     reader.add_at_broker(light(families::DEAD_LETTERS, Format::Avro));
     secured_cluster::follow(&mut reader);
     let choices = Choices {

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use sizegate_cluster::{DegradationCause, LimitsError, Lookup, Topic, TopicName};
+use sizegate_cluster::{DegradationCause, Lookup};
 use sizegate_protocol::vocabulary::{Action, CompressionType};
 
 use crate::produce::rewrite::Rewriter;
-use crate::produce::rewrite::settings::{MAX_SETTINGS_AGE, current_topic};
+use crate::produce::rewrite::settings::Settings;
 use crate::produce::state::{DivertError, ToRewrite};
 
 /// A side topic.
@@ -22,6 +22,7 @@ pub(crate) struct Destination {
 /// Looks up a batch's side topic. The producer would wait half a minute for a missing topic to appear.
 pub(super) async fn destination(
     rewriter: &Rewriter,
+    settings: &Settings,
     batch: &ToRewrite,
 ) -> Result<Destination, DivertError> {
     let (shared, policy) = (&rewriter.shared, &batch.topic.policy);
@@ -41,35 +42,28 @@ pub(super) async fn destination(
         Some(_) => return Err(unreachable()),
         None => {}
     }
-    let placeholder = super::placeholder::text(shared, batch).await?;
-    let is_compacted = |topic: &Topic| topic.cleanup().is_some_and(|it| it.compacts);
-    let origin = current_topic(cluster, &batch.topic.name, batch.node_id, is_compacted).await;
-    if origin.is_some_and(|origin| is_compacted(&origin)) {
+    let origin = &batch.topic.name;
+    if settings.of(batch, origin).is_compacted() {
         return Err(DivertError::Compacted);
     }
-    let topic = match cluster
-        .find_topic_at(TopicName::Name(&name), batch.node_id)
-        .await
-    {
-        Lookup::Found(topic) => topic,
+    let placeholder = super::placeholder::text(settings, batch)?;
+    match settings.topic(&name) {
+        Lookup::Found(_) => {}
         Lookup::Absent => return Err(DivertError::Missing(name)),
         Lookup::Hidden => return Err(DivertError::NoLogin(name)),
         Lookup::Unreachable => return Err(unreachable()),
-    };
-    let limits = match cluster
-        .read_limits(&topic, batch.node_id, MAX_SETTINGS_AGE)
-        .await
-    {
-        Ok(limits) => Some(limits),
-        // The cache has replaced or forgotten the topic, so the next lookup decides.
-        Err(LimitsError::Gone) if topic.is_retired() => return Err(unreachable()),
-        Err(LimitsError::Gone) => return Err(DivertError::Missing(name)),
-        // The broker will enforce the limit.
-        Err(LimitsError::Forbidden | LimitsError::Unreachable) => None,
-    };
-    if is_compacted(&topic) {
+    }
+    if settings.of(batch, &name).is_compacted() {
         return Err(DivertError::SideCompacted(name));
     }
+    if let Some(unread) = [origin, &name]
+        .into_iter()
+        .find(|it| settings.postpones(batch, it))
+    {
+        return Err(DivertError::Unread(Arc::clone(unread)));
+    }
+    // Without them, the broker enforces the limit.
+    let limits = settings.recent_limits(batch, &name);
     // An observed plan needs the check that the broker would make on the write. A dry run may have another login than the proxy,
     // so its own permissions say nothing.
     if policy.action == Action::Observe

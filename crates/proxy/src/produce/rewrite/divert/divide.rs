@@ -11,7 +11,7 @@ use sizegate_ticket::{OpenBatch, RewriteError, Subset};
 use super::placeholder::Placeholder;
 
 use crate::memory::budget::NoMemory;
-use crate::produce::rewrite::plan::{Job, Obstacle};
+use crate::produce::rewrite::plan::{Job, Obstacle, converted_limit_bytes};
 use crate::produce::state::{DivertError, Outcome, Part, ToRewrite};
 
 /// The maximum number of parts. Each takes a round trip, so a client would time out before more were sent.
@@ -166,7 +166,7 @@ fn fits_converted(
             let run = records.get(start..gap.start).unwrap_or_default();
             start = gap.end;
             bytes = bytes.saturating_add(size_alone(run, codec, limit_bytes).bytes());
-            bytes <= limit_bytes.saturating_sub(limit_bytes / 32)
+            bytes <= converted_limit_bytes(limit_bytes)
         })
 }
 

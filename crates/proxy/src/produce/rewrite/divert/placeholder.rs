@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use sizegate_cluster::{LimitsError, Lookup, TopicName};
 use sizegate_config::PLACEHOLDER_HEADER;
+use sizegate_policy::lifetime::SettingsLookup;
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::inspect::{Scratch, safe_alone_bytes};
 use sizegate_ticket::{OpenBatch, Replacement, RewriteError, Subset};
@@ -12,9 +12,8 @@ use super::destination::Destination;
 use super::divide::stored_limit;
 use crate::memory::budget::NoMemory;
 use crate::produce::rewrite::plan::Job;
-use crate::produce::rewrite::settings::MAX_SETTINGS_AGE;
+use crate::produce::rewrite::settings::Settings;
 use crate::produce::state::{DivertError, Outcome, ToRewrite};
-use crate::shared::Shared;
 
 /// The placeholder for one record.
 pub(super) struct Placeholder<'a> {
@@ -121,32 +120,23 @@ fn without_placeholders<T: Default>(
 /// Returns the text of a batch's placeholders, or `None` if its oversized records are removed instead.
 ///
 /// A topic that may be compacted gets no placeholder, because that would replace the value of its key.
-pub(super) async fn text(
-    shared: &Shared,
+pub(super) fn text(
+    settings: &Settings,
     batch: &ToRewrite,
 ) -> Result<Option<Arc<str>>, DivertError> {
-    let Some(text) = &batch.topic.policy.placeholder else {
+    let (topic, Some(text)) = (&batch.topic.name, &batch.topic.policy.placeholder) else {
         return Ok(None);
     };
-    let unanswered =
-        || DivertError::Transient("the topic's cleanup.policy is not known yet".to_owned());
-    let name = TopicName::Name(&batch.topic.name);
-    let topic = match shared.cluster.find_topic_at(name, batch.node_id).await {
-        Lookup::Found(topic) => topic,
-        Lookup::Hidden => return without_placeholders(batch, DivertError::MayBeCompacted),
-        Lookup::Absent | Lookup::Unreachable => return Err(unanswered()),
-    };
-    let read = shared
-        .cluster
-        .read_limits(&topic, batch.node_id, MAX_SETTINGS_AGE)
-        .await;
-    let obstacle = match (read, topic.cleanup()) {
-        (Err(LimitsError::Forbidden), _) | (Ok(_), None) => DivertError::MayBeCompacted,
-        (_, Some(cleanup)) if cleanup.compacts => return Err(DivertError::Compacted),
-        (_, Some(_)) => return Ok(Some(Arc::clone(text))),
-        (Err(LimitsError::Gone | LimitsError::Unreachable), None) => return Err(unanswered()),
-    };
-    without_placeholders(batch, obstacle)
+    match settings.of(batch, topic) {
+        known @ SettingsLookup::Known(_) if known.compacts() == Some(false) => {
+            Ok(Some(Arc::clone(text)))
+        }
+        // A batch that needs placeholders is better retried than refused.
+        SettingsLookup::Unread if batch.is_sequenced() => {
+            Err(DivertError::Unread(Arc::clone(topic)))
+        }
+        _ => without_placeholders(batch, DivertError::MayBeCompacted),
+    }
 }
 
 #[cfg(test)]

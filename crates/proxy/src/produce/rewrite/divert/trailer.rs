@@ -10,7 +10,7 @@ use sizegate_protocol::batch::{BatchHeader, Headers, RecordParts};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::first_bytes;
 use sizegate_protocol::vocabulary::RecordKey;
-use sizegate_protocol::vocabulary::trailer::{ORIGIN, SENDER, SEQUENCE, TOPIC_ID};
+use sizegate_protocol::vocabulary::trailer::{ATTEMPT, ORIGIN, SENDER, SEQUENCE, TOPIC_ID};
 use sizegate_ticket::{OpenBatch, RewriteError, Subset};
 
 use crate::client::ClientInfo;
@@ -18,13 +18,14 @@ use crate::produce::state::ToRewrite;
 use crate::shared::Shared;
 
 /// The trailers of all versions, the latest first.
-const LAYOUTS: [&[&[&str]]; 4] = [
+const LAYOUTS: [&[&[&str]]; 5] = [
     LATEST,
+    &[&[SEQUENCE, TOPIC_ID], &ORIGIN, &SENDER],
     &[&[TOPIC_ID], &ORIGIN, &SENDER],
     &[&ORIGIN, &SENDER],
     &[&ORIGIN],
 ];
-const LATEST: &[&[&str]] = &[&[SEQUENCE, TOPIC_ID], &ORIGIN, &SENDER];
+const LATEST: &[&[&str]] = &[&[ATTEMPT, SEQUENCE, TOPIC_ID], &ORIGIN, &SENDER];
 /// The maximum length of the client id and of the principal.
 const MAX_IDENTITY_BYTES: usize = 255;
 
@@ -78,6 +79,7 @@ pub(super) fn push_copy(
     let topic_id = batch.topic.known.as_ref().map(|topic| topic.id);
     let topic_id = topic_id.filter(|id| !id.is_nil());
     let values: [&str; count(LATEST)] = [
+        &batch.attempt.map(|id| id.to_string()).unwrap_or_default(),
         &sequence(&batch.measured.header, index).unwrap_or_default(),
         &topic_id.map(|id| id.to_string()).unwrap_or_default(),
         &batch.topic.name,

@@ -7,7 +7,8 @@ use sizegate_store::Failure;
 use sizegate_ticket::StoreKind;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::plan::{Selection, no_memory, transient};
+use super::failure::{no_memory, transient};
+use super::plan::Selection;
 use crate::cpu::{CpuShare, Role};
 use crate::produce::rewrite::Rewriter;
 use crate::produce::rewrite::plan::Obstacle;

@@ -1,15 +1,23 @@
-//! Tests that librdkafka passes many lost values without an error, and that a redrive returns them in order.
+//! Tests that librdkafka passes many lost values without an error, that a redrive returns them in order, and that a restored value
+//! is delivered.
 
 use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
 
-use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, command, programs};
+use sizegate_test_support::store_link::Condition;
+use sizegate_test_support::stores::{Bucket, Server, Store};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, command, eventually, programs};
 
-use super::{Replica, offloading, produce};
+use super::{HANG_TIMEOUT, Replica, offloading, produce, read};
 use crate::external::claim::redeem::sha256;
 
 /// librdkafka reports an error for the tenth response without a record, unless that has a control batch.
 const VALUES: usize = 24;
+/// The longest time for which a response waits for the store, and the age from which a loss is looked up again. Each has a
+/// second to spare.
+const MAX_RESPONSE_WAIT: Duration = Duration::from_secs(6);
+const LOSS_AGE: Duration = Duration::from_secs(11);
 
 #[test]
 fn librdkafka_passes_many_lost_values_without_an_error_and_receives_them_in_order_after_a_redrive()
@@ -31,7 +39,7 @@ fn librdkafka_passes_many_lost_values_without_an_error_and_receives_them_in_orde
     let keys = store.keys();
     keys.iter().for_each(|key| store.delete(key));
     // A response has room for one value, so each partition takes a filler for each.
-    let read = || {
+    let read_sizes = || {
         let output = Command::new(programs::script("install/debian.sh", &["kcat"]))
             .args([
                 "-Ce",
@@ -56,7 +64,7 @@ fn librdkafka_passes_many_lost_values_without_an_error_and_receives_them_in_orde
         lines.sort_by_key(|line| line.starts_with('1'));
         lines
     };
-    assert_eq!(read(), [""; 0]);
+    assert_eq!(read_sizes(), [""; 0]);
 
     for value in &sent {
         let key = keys
@@ -74,7 +82,7 @@ fn librdkafka_passes_many_lost_values_without_an_error_and_receives_them_in_orde
     );
     assert_eq!(redriven.json()["back"], VALUES, "{redriven:?}");
     // The original records may be redeemed again too, so only the last ones of each partition are the redriven.
-    let read = read();
+    let read = read_sizes();
     for (partition, values) in sent.chunks(sent.len() / 2).enumerate() {
         let expected = Vec::from_iter(
             values
@@ -89,4 +97,50 @@ fn librdkafka_passes_many_lost_values_without_an_error_and_receives_them_in_orde
             "{read:?}"
         );
     }
+}
+
+#[test]
+fn a_value_that_is_restored_while_librdkafka_is_away_reaches_it_and_a_new_consumer() {
+    let (kafka, bucket) = (Kafka::shared(LATEST_KAFKA), Bucket::new(Server::S3sFs));
+    let (link, linked) = bucket.behind_link();
+    let store = Store::Bucket(bucket);
+    let topic = kafka.topic("claims", 1, &[]);
+    kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
+    let proxy = Replica::start(kafka, &offloading(&linked));
+    let value = "v".repeat(100_000);
+    let expected = produce(
+        &proxy,
+        &topic,
+        0,
+        &[value.clone().into_bytes(), "small".into()],
+    );
+    let key = store.keys().remove(0);
+    store.delete(&key);
+
+    // The consumer's last response leaves while the lookup is still failing.
+    link.set(Condition::Down);
+    let consumer = Program::python("originals.py")
+        .arg("bootstrap", proxy.bootstrap())
+        .arg("topic", &topic.name)
+        .arg("seconds", HANG_TIMEOUT.as_secs())
+        .spawn();
+    let failures = |class| {
+        let labels = [("topic", topic.name.as_str()), ("class", class)];
+        proxy.metrics().sum("claim_redeem_failures_total", &labels)
+    };
+    eventually(HANG_TIMEOUT, "a read fails", || {
+        (failures("transient") > 0.0).then_some(())
+    });
+    consumer.signal("STOP");
+    sleep(MAX_RESPONSE_WAIT);
+    link.set(Condition::Up);
+    eventually(HANG_TIMEOUT, "the value is lost", || {
+        (failures("missing") >= 2.0).then_some(())
+    });
+    store.put(&key, &value);
+    sleep(LOSS_AGE);
+    consumer.signal("CONT");
+    let first = consumer.line("a record", |_| true);
+    assert_eq!(first["bytes"], value.len(), "{first}");
+    assert_eq!(read(&proxy, &topic, 2), expected);
 }

@@ -1,6 +1,8 @@
 //! Tests that a Java share consumer receives the original values, and that the broker archives no record that the consumer
 //! has not received.
 
+mod small_records;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

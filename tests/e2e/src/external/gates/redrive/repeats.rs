@@ -1,11 +1,12 @@
 //! Tests that a record is redriven only once, even if its producer's retries diverted it several times.
 
+use std::process::Command;
 use std::time::Duration;
 
 use sizegate_test_support::kafka::KafkaOptions;
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, admin, batch, command,
-    eventually,
+    eventually, programs,
 };
 
 use super::{HIGH, KEPT, TIME, Topics, kafka, large};
@@ -180,4 +181,49 @@ fn equal_records_that_librdkafka_sends_one_after_another_all_return() {
     assert_eq!(topics.run("list", HIGH, 1)["topics"][0]["waiting"], 5);
     assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 5);
     assert_eq!(topics.stored().len(), 5);
+}
+
+#[test]
+fn equal_records_that_librdkafka_sends_in_a_loop_all_return() {
+    let topics = Topics::new(&[]);
+    let proxy = topics.proxy();
+    let value = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&value, vec![b'v'; 300_000]).unwrap();
+    let sent = Command::new(programs::script("install/debian.sh", &["kcat"]))
+        .args([
+            "-P",
+            "-p0",
+            "-b",
+            &proxy.bootstrap(),
+            "-t",
+            &topics.main.name,
+        ])
+        .args([value.path(); 20])
+        .status();
+    assert!(sent.unwrap().success());
+    let listed = &topics.run("list", HIGH, 1)["topics"][0];
+    assert_eq!([&listed["waiting"], &listed["withheld"]], [20, 0]);
+    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 20);
+}
+
+#[test]
+fn equal_batches_of_one_connection_are_repeats_only_after_an_error() {
+    let topics = Topics::new(&[]);
+    let proxy = topics.proxy();
+    let mut connection = Connection::open(proxy.node(1));
+    let mut send = |batch| connection.produce(9, -1, &[Part::new(&topics.main, batch)])[0].code;
+    let equal = || batch([large(0)]).base_timestamp(TIME).build();
+    assert_eq!([send(equal()), send(equal())], [0, 0]);
+    // The broker refuses a timestamp that is far ahead.
+    assert_ne!(
+        send(
+            batch([Record::value("a")])
+                .base_timestamp(i64::MAX / 2)
+                .build()
+        ),
+        0
+    );
+    assert_eq!(send(equal()), 0);
+    assert_eq!(topics.run("redrive --apply", HIGH, 0)["back"], 2);
+    topics.assert_withheld(1, "repeat", 0);
 }

@@ -22,6 +22,8 @@ use crate::external::rehearsals::terminal::{self, Terminal};
 pub const TOPIC: &str = "orders";
 /// The size limit that the guide sets for the producers and the topic.
 pub const LIMIT: &str = "10000000";
+/// The `claim_check.retention` that the guide sets for a dead-letter topic of 30 days.
+const RETENTION_DAYS: u64 = 39;
 pub const CHECK: &str = "sizegate check --config sizegate.yaml --cluster";
 
 pub fn guide() -> Guide {
@@ -77,7 +79,12 @@ pub fn enable(reader: &mut Reader) {
         "Prerequisites" => fs::create_dir(reader.terminal.dir.join("store")).unwrap(),
         "Add the store" => {
             reader.terminal.follow(&mut step, 0);
-            reader.edit_and_restart(|file| file.push_str(&step.take("yaml")));
+            let mut section = step.take("yaml");
+            step.expect(&format!(
+                "A dead-letter topic of 30 days needs `retention: {RETENTION_DAYS}d`"
+            ));
+            section += &format!("  retention: {RETENTION_DAYS}d\n");
+            reader.edit_and_restart(|file| file.push_str(&section));
         }
         "Create the fallback topics" => {
             let create = step.take("sh");
@@ -214,10 +221,9 @@ pub fn rotate_key(reader: &mut Reader) {
             assert!(is_old_key_listed(reader));
 
             step.expect("Wait for `claim_check.retention`");
-            // The guide's fallback topics keep a record for 30 days and a segment of 7.
-            let waits_for_fallback =
-                step.says("the fallback topics' `retention.ms` plus `segment.ms`");
-            let days = if waits_for_fallback { 30 + 7 + 1 } else { 16 };
+            // That is longer than the fallback topics' 30 days and a segment of 7.
+            step.expect("the fallback topics' `retention.ms` plus `segment.ms` if that is longer");
+            let days = RETENTION_DAYS + 1;
             expire_records(reader);
             let store = reader.terminal.dir.join("store");
             let marker = all_files_below(&store)

@@ -1,0 +1,269 @@
+//! Evaluates the `config` gate for topics that hold tickets: refuses a change that would retain tickets longer than
+//! their objects, or that would compact a fallback topic. Objects with `lifetime: reference` allow any retention, and
+//! a fallback topic may have any.
+//!
+//! Invariant: a change that keeps or shortens the retention is never refused, unless its result is unknown. `placement` keeps
+//! tickets that expire out of a topic that already has a long retention.
+
+use std::time::Duration;
+
+use sizegate_config::Rule;
+use sizegate_protocol::vocabulary::{Field, Fields, LimitSource};
+use sizegate_ticket::{RetentionRequirement, StoreKind};
+
+use super::retention::retention_shortfall;
+use super::{Outliving, Placement, RetentionKey, SettingsLookup};
+use crate::findings::{ClusterFacts, Setting, TopicFacts};
+use crate::refusal::{MAX_NAME_BYTES, Message, Refusal, Role, field_value};
+use crate::rules::Policy;
+use crate::topic_config::{
+    ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, TailFields, finish_refusal,
+    state_violation,
+};
+use crate::violation::Enforcement;
+
+/// A request entry that changes a topic's retention settings.
+#[derive(Debug, Clone, Copy)]
+pub struct RetentionChange<'a> {
+    /// The entry.
+    pub change: &'a ConfigChange,
+    /// The entry's operations on the retention settings.
+    pub ops: &'a [(RetentionKey, ConfigOp)],
+    /// The settings of the topic and the brokers; `None` if the cluster did not answer.
+    pub cluster: Option<&'a ClusterFacts>,
+}
+
+impl RetentionChange<'_> {
+    /// Returns the refusal for this change, or `None` if it is allowed. `id` is called only for a refusal.
+    pub fn review(
+        &self,
+        policy: &Policy,
+        enforcement: Enforcement,
+        id: impl FnOnce() -> String,
+    ) -> Option<Refusal> {
+        let Self {
+            change, cluster, ..
+        } = *self;
+        let topic = cluster.and_then(|it| it.topic(&change.name));
+        let (before, ops) = (
+            topic.map(|it| it.kept.settings()),
+            &self.effective_ops(topic),
+        );
+        let inherited = cluster.map(ClusterFacts::default_retention);
+        let after = before
+            .unwrap_or_default()
+            .after(ops, &inherited.unwrap_or_default());
+        let expiring = policy.expiring_tickets(&change.name);
+        if let Some(rule) = fallback_rule(policy, &change.name) {
+            if !after.compacts() || before.is_some_and(|before| before.compacts()) {
+                return None;
+            }
+            let mut message = Message::default();
+            let problem = "it is a fallback topic of the claim check, and compaction would keep only one lost record \
+                           for each key.";
+            state_violation(&mut message, enforcement, change, problem);
+            message.push(Role::Remedy, "Use cleanup.policy=delete.");
+            let (rule, fields) = expiring.map_or((rule, Fields::default()), |(rule, kept)| {
+                (rule, lifetimes("forever", &days(kept)))
+            });
+            return finish(id(), change, ops.last()?, message, &fields, &rule.name);
+        }
+        let (rule, kept) = expiring?;
+        let gets_no_expiring_ticket = match topic {
+            // If a new topic were refused, a producer could create it with the brokers' defaults.
+            None => cluster.is_some_and(|it| it.may_read_once_created(&change.name)),
+            Some(topic) => is_already_protected(policy, topic),
+        };
+        if gets_no_expiring_ticket && policy.expiring_copies(&change.name).is_none() {
+            return None;
+        }
+        if let Some(need) = retention_shortfall(before.as_ref(), &after, kept) {
+            let times = [RetentionKey::RetentionMs, RetentionKey::SegmentMs];
+            let unknown = Vec::from_iter(times.into_iter().filter(|key| !after.has(*key)));
+            return shortfall_refusal(
+                id(),
+                enforcement,
+                change,
+                ops.last()?,
+                &need,
+                &rule.name,
+                &unknown,
+            );
+        }
+        // No value is longer than an unlimited retention.
+        let is_bounded = before.is_some_and(|before| before.min_age().is_some());
+        let is_unknown =
+            |(key, op): &&(RetentionKey, ConfigOp)| *op == ConfigOp::Delete && !after.has(*key);
+        let deletion @ (key, _) = ops.iter().filter(|_| is_bounded).find(is_unknown)?;
+        let mut message = Message::default();
+        let problem = format!(
+            "the topic holds tickets whose objects expire, and the {key} that it would inherit could not be read from the brokers."
+        );
+        state_violation(&mut message, enforcement, change, &problem);
+        let remedy =
+            format!("Set {key} explicitly, or grant sizegate DescribeConfigs on the cluster.");
+        message.push(Role::Remedy, remedy);
+        finish(
+            id(),
+            change,
+            deletion,
+            message,
+            &Fields::default(),
+            &rule.name,
+        )
+    }
+
+    /// Returns the operations that change something. A request that replaces all overrides deletes those that it omits.
+    fn effective_ops(&self, topic: Option<&TopicFacts>) -> Vec<(RetentionKey, ConfigOp)> {
+        fn is_override<T: Copy>(setting: Option<&Setting<T>>) -> Option<bool> {
+            setting.map(Setting::is_override)
+        }
+        let is_override = |key: RetentionKey| {
+            let kept = &topic?.kept;
+            match key {
+                RetentionKey::RetentionMs => is_override(kept.retention_ms.as_ref()),
+                RetentionKey::SegmentMs => is_override(kept.segment_ms.as_ref()),
+                RetentionKey::CleanupPolicy => is_override(kept.cleanup.as_ref()),
+            }
+        };
+        let omitted = RetentionKey::ALL.iter().filter(|key| {
+            self.change.manner == ConfigRequestKind::Replace
+                && is_override(**key) == Some(true)
+                && self.ops.iter().all(|(named, _)| named != *key)
+        });
+        let named = self.ops.iter().filter(|(key, op)| {
+            *op != ConfigOp::Delete || (topic.is_some() && is_override(*key) != Some(false))
+        });
+        let omitted = omitted.map(|key| (*key, ConfigOp::Delete));
+        omitted.chain(named.cloned()).collect()
+    }
+}
+
+/// Returns whether a topic already outlives the objects, so that none of its own values goes to an object that expires.
+fn is_already_protected(policy: &Policy, topic: &TopicFacts) -> bool {
+    let (name, settings) = (&*topic.name, topic.settings());
+    let kept = policy.claim_rules().map(|claims| claims.retention());
+    let settings_of = |other: &str| {
+        if other == name {
+            settings
+        } else {
+            SettingsLookup::Absent
+        }
+    };
+    kept.is_some_and(|kept| settings.outlives(kept))
+        && matches!(
+            policy.placement(name, settings_of),
+            Some(
+                Placement::Store(StoreKind::Reference)
+                    | Placement::Limited(Outliving {
+                        room_bytes: None,
+                        ..
+                    })
+            )
+        )
+}
+
+/// Returns whether the gate checks changes to a topic's retention settings.
+pub fn is_governed(policy: &Policy, topic: &str) -> bool {
+    policy.expiring_tickets(topic).is_some() || fallback_rule(policy, topic).is_some()
+}
+
+/// Returns an offloading rule if `topic` is a fallback topic.
+fn fallback_rule<'a>(policy: &'a Policy, topic: &str) -> Option<&'a Rule> {
+    policy
+        .claim_rules()
+        .filter(|claims| claims.is_fallback(topic))?;
+    policy.holds_tickets(topic).map(|(rule, _)| rule)
+}
+
+/// Builds the refusal for a change that keeps tickets too long, on behalf of the offloading rule. It says that the `inherited` times, which `need`
+/// lacks, must be added to the advised retention.
+fn shortfall_refusal(
+    id: String,
+    enforcement: Enforcement,
+    change: &ConfigChange,
+    last_op: &(RetentionKey, ConfigOp),
+    need: &RetentionRequirement,
+    rule: &str,
+    inherited: &[RetentionKey],
+) -> Option<Refusal> {
+    let mut message = Message::default();
+    let (name, kept) = (message.name(rule), days(need.kept));
+    let needed = need.needed.map(days);
+    let advised = need.advised().map(|advised| {
+        let added = inherited.iter();
+        let added = added.map(|key| format!(" plus the inherited {key} (7d by default)"));
+        days(advised) + &String::from_iter(added)
+    });
+    let (problem, remedy) = match needed.as_ref().zip(advised) {
+        Some((needed, advised)) => (
+            format!(
+                "the topic holds tickets of rule \"{name}\". Their objects would be needed for {needed} (retention.ms \
+                 plus segment.ms plus one day), but are kept for only {kept} (claim_check.retention)."
+            ),
+            format!(
+                "First raise claim_check.retention and the store's lifecycle expiry to {advised}, then repeat this change; or \
+                 keep retention.ms plus segment.ms at least two days below {kept}; or set offload: {{lifetime: reference}} in \
+                 the rule."
+            ),
+        ),
+        None => (
+            format!(
+                "the topic holds tickets of rule \"{name}\" and would keep them indefinitely, but their objects are \
+                 kept for only {kept} (claim_check.retention)."
+            ),
+            "Set offload: {lifetime: reference} in the rule, which keeps each object as long as its ticket; or set a finite \
+             retention.ms and cleanup.policy=delete; or use action: redeem to stop offloading the topic."
+                .to_owned(),
+        ),
+    };
+    state_violation(&mut message, enforcement, change, &problem);
+    message.push(Role::Remedy, remedy);
+    if change.manner != ConfigRequestKind::Create {
+        message.push(
+            Role::Supplement,
+            "A new lifetime applies only to new tickets.",
+        );
+    }
+    let needed = needed.as_deref().unwrap_or("forever");
+    let fields = lifetimes(needed, &kept);
+    finish(id, change, last_op, message, &fields, rule)
+}
+
+fn lifetimes(needed: &str, kept: &str) -> Fields {
+    let mut fields = Fields::default();
+    fields.add(Field::Needed, needed).add(Field::Kept, kept);
+    fields
+}
+
+fn days(time: Duration) -> String {
+    format!("{}d", time.as_secs().div_ceil(86_400))
+}
+
+/// Adds the tail, which names one operation and has `fields` before the rule's name.
+fn finish(
+    id: String,
+    change: &ConfigChange,
+    (key, op): &(RetentionKey, ConfigOp),
+    message: Message,
+    fields: &Fields,
+    rule: &str,
+) -> Option<Refusal> {
+    let value = match op {
+        ConfigOp::Set(text) => ConfigValue::Word(text.clone()),
+        ConfigOp::Delete => ConfigValue::Word("inherited".to_owned()),
+    };
+    let mut extra = fields.clone();
+    extra.add(Field::Rule, field_value(rule, MAX_NAME_BYTES));
+    let fields = TailFields {
+        key: key.label(),
+        value: Some(&value),
+        limit_bytes: None,
+        source: LimitSource::Rule,
+        extra,
+    };
+    Some(finish_refusal(id, change, message, &fields, rule.into()))
+}
+
+#[cfg(test)]
+mod tests;
