@@ -8,6 +8,15 @@ use std::sync::Arc;
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::vocabulary::{Codec, Limit, Size};
 
+/// A topic or family member that keeps records for longer than the store keeps objects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outliving {
+    /// Its name.
+    pub topic: Arc<str>,
+    /// The largest record whose dead letter it stores unchanged; `None` if it would hold the tickets themselves.
+    pub room_bytes: Option<u64>,
+}
+
 /// The known sizes and properties of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchFacts {

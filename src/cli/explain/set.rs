@@ -8,7 +8,8 @@ use sizegate_config::Config;
 use sizegate_policy::families::opening;
 use sizegate_policy::families::opening::TopicChange;
 use sizegate_policy::findings::{ClusterFacts, Commands, UnreadFact};
-use sizegate_policy::lifetime::{RetentionChange, RetentionKey};
+use sizegate_policy::lifetime::RetentionKey;
+use sizegate_policy::retention_gate::{self, RetentionChange};
 use sizegate_policy::topic_config::ConfigOp;
 use sizegate_policy::{
     ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings, lifetime,
@@ -117,7 +118,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
             "no configuration was loaded, so sizegate's rules were not checked; add --config FILE",
         );
     }
-    let governs_retention = lifetime::is_governed(&policy, topic);
+    let governs_retention = retention_gate::is_governed(&policy, topic);
     let ungoverned: Vec<&str> = ops
         .iter()
         .map(|(key, _)| key.as_str())

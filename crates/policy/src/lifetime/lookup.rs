@@ -64,7 +64,7 @@ impl SettingsLookup {
     }
 
     /// Returns whether the topic is known to keep a record for longer than an object that is kept for `kept`.
-    pub(super) fn outlives(self, kept: Duration) -> bool {
+    pub(crate) fn outlives(self, kept: Duration) -> bool {
         self.last_read()
             .is_some_and(|it| it.retention.outlives(kept))
     }

@@ -13,6 +13,7 @@ use sizegate_ticket::StoreKind;
 
 use super::SettingsLookup;
 use crate::rules::{MemberBound, OffloadPolicy, Policy};
+use crate::violation::Outliving;
 
 /// The destination of a topic's large values.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,15 +27,6 @@ pub enum Placement {
     LastResort(Arc<str>),
     /// None yet, because this topic's settings are unread. The producer gets a retriable error.
     Postponed(Arc<str>),
-}
-
-/// A topic or family member that keeps records for longer than the store keeps objects.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outliving {
-    /// Its name.
-    pub topic: Arc<str>,
-    /// The largest record whose dead letter it stores unchanged; `None` if it would hold the tickets themselves.
-    pub room_bytes: Option<u64>,
 }
 
 /// The topics whose settings decide the placement of one topic's values.

@@ -59,12 +59,12 @@ impl RetentionSettings {
         deletes.then(String::new)
     }
 
-    pub(super) fn compacts(&self) -> bool {
+    pub(crate) fn compacts(&self) -> bool {
         self.cleanup.is_some_and(|(_, compacts)| compacts)
     }
 
     /// Returns a lower bound on how long records can remain; `None` means forever.
-    pub(super) fn min_age(&self) -> Option<Duration> {
+    pub(crate) fn min_age(&self) -> Option<Duration> {
         let is_unbounded = self
             .cleanup
             .is_some_and(|(deletes, compacts)| !deletes || compacts);
@@ -80,7 +80,7 @@ impl RetentionSettings {
     }
 
     /// Returns the settings after these operations. A deleted key takes its value from `inherited`.
-    pub(super) fn after(mut self, ops: &[(RetentionKey, ConfigOp)], inherited: &Self) -> Self {
+    pub(crate) fn after(mut self, ops: &[(RetentionKey, ConfigOp)], inherited: &Self) -> Self {
         for (key, op) in ops {
             let text = match op {
                 ConfigOp::Set(text) => Some(text.trim()),
@@ -99,7 +99,7 @@ impl RetentionSettings {
     }
 
     /// Returns whether a key's value is known.
-    pub(super) const fn has(&self, key: RetentionKey) -> bool {
+    pub(crate) const fn has(&self, key: RetentionKey) -> bool {
         match key {
             RetentionKey::RetentionMs => self.retention_ms.is_some(),
             RetentionKey::SegmentMs => self.segment_ms.is_some(),
@@ -109,7 +109,7 @@ impl RetentionSettings {
 }
 
 /// Returns the object retention that tickets would need, if it exceeds both `kept` and what they needed before.
-pub(super) fn retention_shortfall(
+pub(crate) fn retention_shortfall(
     before: Option<&RetentionSettings>,
     after: &RetentionSettings,
     kept: Duration,

@@ -11,10 +11,10 @@ use std::time::Duration;
 use sizegate_config::{Rule, TopicConfig};
 use sizegate_policy::families::opening;
 use sizegate_policy::findings::{ClusterFacts, TopicFacts};
-use sizegate_policy::lifetime::RetentionChange;
+use sizegate_policy::retention_gate::{self, RetentionChange};
 use sizegate_policy::topic_config::{Breach, KnownConfigs};
 use sizegate_policy::{
-    ClientRules, ConfigChange, ConfigRequestKind, Enforcement, Policy, Refusal, findings, lifetime,
+    ClientRules, ConfigChange, ConfigRequestKind, Enforcement, Policy, Refusal, findings,
     topic_config,
 };
 use sizegate_protocol::vocabulary::Action;
@@ -250,7 +250,7 @@ impl<'a> Review<'a> {
     /// Returns whether the entry sets the retention of a topic whose tickets restrict it.
     fn governs_retention(&self, index: usize, change: &ConfigChange) -> bool {
         self.sets_retention(index, change)
-            && lifetime::is_governed(self.current_policy(), &change.name)
+            && retention_gate::is_governed(self.current_policy(), &change.name)
     }
 
     fn sets_retention(&self, index: usize, change: &ConfigChange) -> bool {
