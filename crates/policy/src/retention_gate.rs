@@ -11,8 +11,8 @@ use sizegate_config::Rule;
 use sizegate_protocol::vocabulary::{Field, Fields, LimitSource};
 use sizegate_ticket::{RetentionRequirement, StoreKind};
 
-use crate::lifetime::{Outliving, Placement, RetentionKey, SettingsLookup, retention_shortfall};
 use crate::findings::{ClusterFacts, Setting, TopicFacts};
+use crate::lifetime::{Outliving, Placement, RetentionKey, SettingsLookup, retention_shortfall};
 use crate::refusal::{MAX_NAME_BYTES, Message, Refusal, Role, field_value};
 use crate::rules::Policy;
 use crate::topic_config::{

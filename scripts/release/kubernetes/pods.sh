@@ -26,6 +26,19 @@ local_admin() {
   "${client[@]}" curl --fail --silent --noproxy '*' --max-time 10 "localhost:9644$2"
 }
 
+# expect_forwarded_page   opens the page with the manual's command, and sees that a foreign host name cannot read it.
+expect_forwarded_page() {
+  local forwarder status
+  kubectl port-forward deploy/sizegate 9644 >/dev/null &
+  forwarder=$!
+  eventually "the port is forwarded" get localhost:9644/livez
+  [[ $(get localhost:9644/) == *'<html'* ]] || fail "kubectl port-forward shows no page"
+  status=$(curl --silent --noproxy '*' --max-time 10 --output /dev/null --write-out '%{http_code}' \
+    --header 'Host: rebound.example:9644' localhost:9644/api/v1/config)
+  [ "$status" = 421 ] || fail "a foreign host name gets $status through kubectl port-forward"
+  kill "$forwarder"
+}
+
 # has_peers POD COUNT   succeeds if the pod can read the status of this many other replicas, and none fails.
 has_peers() {
   local_admin "$1" '/api/v1/status?peers=1' | "$python" -c '

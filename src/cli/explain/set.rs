@@ -12,7 +12,7 @@ use sizegate_policy::lifetime::RetentionKey;
 use sizegate_policy::retention_gate::{self, RetentionChange};
 use sizegate_policy::topic_config::ConfigOp;
 use sizegate_policy::{
-    ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings, lifetime,
+    ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings,
     topic_config,
 };
 use sizegate_protocol::vocabulary::Action;

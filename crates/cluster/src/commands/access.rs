@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{ApiKey, DescribeAclsResponse, MetadataRequest, TopicName};
+use kafka_protocol::messages::{ApiKey, MetadataRequest, TopicName};
 use sizegate_config::HostPort;
 use sizegate_net::{Connector, deadline_in, race};
-use sizegate_policy::findings::{ClusterFacts, HostAcl};
-use sizegate_protocol::error_code::{CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED};
+use sizegate_policy::findings::ClusterFacts;
+use sizegate_protocol::error_code::TOPIC_AUTHORIZATION_FAILED;
 
-use crate::client::acls::{self, ANY, DENY};
+use crate::client::acls::{self, ALLOW, DENY, Listing};
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::METADATA_WITH_PERMISSIONS;
@@ -19,26 +19,41 @@ use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 use crate::topology::Source;
 
-/// The host of an ACL that applies to every address.
-const EVERY_HOST: &str = "*";
-
 impl Cluster {
     /// Asks each bootstrap server for its cluster id, and any broker for its ACLs. Leaves out servers that do not
-    /// answer, and ACLs that sizegate's principal may not describe. Works without [`Cluster::run`].
+    /// answer, and notes in `facts.omitted` which ACLs could not be listed. Works without [`Cluster::run`].
     pub async fn survey_access(&self, facts: &mut ClusterFacts) {
         let servers = self.0.control_plane.bootstrap_servers(Source::ControlPlane);
         let servers = servers.iter();
         let ids = servers.map(async |server| Some((server.clone(), self.id_at(server).await?)));
-        let (ids, acls) = tokio::join!(join_all(ids), self.host_acls());
+        // The proxy reads only the Deny ACLs, so they must be found even if the others exceed the size of a response.
+        let (ids, denying, allowing) =
+            tokio::join!(join_all(ids), self.list_acls(DENY), self.list_acls(ALLOW));
         facts.cluster_ids = ids.into_iter().flatten().collect();
-        facts.host_acls = acls.unwrap_or_default();
-    }
-
-    /// Returns whether the broker refuses to list its ACLs to sizegate's principal.
-    pub async fn are_acls_hidden(&self) -> bool {
-        // The filter only keeps the response small.
-        let response = self.describe_acls(Some("sizegate")).await;
-        response.is_ok_and(|response| response.error_code == CLUSTER_AUTHORIZATION_FAILED)
+        match denying {
+            Listing::Listed(acls) => facts.host_acls = acls,
+            Listing::NoAuthorizer => return,
+            Listing::Hidden => {
+                return facts.omitted.push(
+                    "whether an ACL names a client's host, which needs the Describe permission on the cluster. Without it, \
+                     sizegate also serves the clients that such an ACL denies"
+                        .to_owned(),
+                );
+            }
+            Listing::Failed(error) => facts.omitted.push(format!(
+                "whether an ACL denies a client's host, because the ACLs cannot be listed ({error}). While that lasts, \
+                 sizegate also serves the clients that such an ACL denies"
+            )),
+        }
+        let error = match allowing {
+            Listing::Listed(acls) => return facts.host_acls.extend(acls),
+            Listing::NoAuthorizer => return,
+            Listing::Hidden => "CLUSTER_AUTHORIZATION_FAILED".to_owned(),
+            Listing::Failed(error) => error,
+        };
+        facts.omitted.push(format!(
+            "whether an ACL allows only a client's host, because the Allow ACLs cannot be listed ({error})"
+        ));
     }
 
     /// Returns those of `topics` to which the broker says that sizegate's principal may not write.
@@ -111,34 +126,15 @@ impl Cluster {
         metadata.cluster_id().map(str::to_owned)
     }
 
-    /// Requests the ACLs of the resources with this name, or of all resources.
-    async fn describe_acls(
-        &self,
-        resource: Option<&'static str>,
-    ) -> Result<DescribeAclsResponse, CallError> {
-        let mut link = self
+    async fn list_acls(&self, permission_type: i8) -> Listing {
+        match self
             .0
             .control_plane
             .open_any(deadline_in(OPEN_TIMEOUT))
-            .await?;
-        let request = acls::request(ANY).with_resource_name_filter(resource.map(Into::into));
-        link.call(&request, deadline_in(REQUEST_TIMEOUT)).await
-    }
-
-    /// Lists the ACLs that name a host. A broker without an authorizer, or one that denies the request, lists none.
-    async fn host_acls(&self) -> Result<Vec<HostAcl>, CallError> {
-        let response = self.describe_acls(None).await?;
-        let resources = response.resources.iter();
-        let acls = resources.flat_map(|resource| {
-            let by_host = resource.acls.iter();
-            let by_host = by_host.filter(|acl| acl.host.as_str() != EVERY_HOST);
-            by_host.map(|acl| HostAcl {
-                principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
-                resource: resource.resource_name.to_string(),
-                denies: acl.permission_type == DENY,
-            })
-        });
-        Ok(acls.collect())
+            .await
+        {
+            Ok(mut link) => acls::list(&mut link, permission_type).await,
+            Err(error) => Listing::Failed(error.to_string()),
+        }
     }
 }

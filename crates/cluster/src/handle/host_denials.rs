@@ -9,16 +9,17 @@ use crate::handle::Cluster;
 
 impl Cluster {
     /// Returns a future that waits up to five seconds for the first answer about the ACLs, or `None` if the client at this
-    /// address need not wait.
+    /// address need not wait. `has_broker` tells whether the client's session has reached a broker.
     pub fn first_host_denials(
         &self,
         address: IpAddr,
+        has_broker: bool,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let control_plane = &self.0.control_plane;
-        let must_wait = control_plane.host_denials.are_awaited_by(address) && !self.is_degraded();
-        must_wait.then(|| {
+        let deadline = control_plane.host_denials.deadline_for(address, has_broker);
+        deadline.filter(|_| !self.is_degraded()).map(|deadline| {
             let control_plane = Arc::clone(control_plane);
-            async move { control_plane.host_denials.first_answer().await }
+            async move { control_plane.host_denials.first_answer(deadline).await }
         })
     }
 

@@ -372,7 +372,7 @@ pub struct ClusterFacts {
     pub unreadable: Vec<String>,
     /// The information that could not be read.
     pub unseen: Vec<UnreadFact>,
-    /// The information that the service does not offer to anyone. Unlike `unseen`, it is not a failure.
+    /// The information that the service does not offer, and ACLs that could not be listed. Unlike `unseen`, it fails no command.
     pub omitted: Vec<String>,
     /// The brokers that did not answer, each with the address that it advertises.
     pub unreachable: Vec<(i32, HostPort)>,

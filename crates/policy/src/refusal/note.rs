@@ -10,8 +10,8 @@ use super::cost::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN};
 use super::message::{Message, Role};
 use crate::libraries::java;
 use crate::libraries::library::Library;
-use crate::violation::{Enforcement, Outliving};
 use crate::violation::cause::is_record_at_fault;
+use crate::violation::{Enforcement, Outliving};
 
 /// The explanation for a batch that exceeds only a limit which its topic inherits.
 pub(crate) const EXEMPT_MEMBER: &str =

@@ -166,6 +166,11 @@ impl Upstream {
         self.address.as_ref()
     }
 
+    /// Returns whether a broker has accepted the connection.
+    pub(super) const fn is_open(&self) -> bool {
+        matches!(self.connection, Connection::Open(_))
+    }
+
     /// Returns the socket once the connection is open.
     pub(super) const fn stream(&mut self) -> Option<&mut Stream> {
         match &mut self.connection {

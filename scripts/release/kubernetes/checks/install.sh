@@ -11,6 +11,7 @@ for pod in "${pods[@]}"; do
   [[ $(local_admin "$pod" /) == *'<html'* ]] || fail "$pod serves no page"
   eventually "$pod reads the other replica" has_peers "$pod" 1
 done
+expect_forwarded_page
 # The chart only observes by default.
 produce 100000
 

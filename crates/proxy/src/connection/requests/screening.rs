@@ -1,6 +1,7 @@
 //! Keeps out the clients that a broker would serve only because it sees sizegate's certificate or address.
 //!
-//! Invariant: before a client has passed, only ApiVersions and SASL requests reach the broker.
+//! Invariant: before a client has passed, only ApiVersions, SASL requests and the tokens of mechanisms that sizegate reads reach the
+//! broker. Another mechanism's raw token cannot be told from a request, so it counts as one.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -23,12 +24,15 @@ impl Screening {
     /// Screens the client before a request that needs a login. Returns the state in which the request must wait, if any.
     #[cold]
     pub(super) fn advance(&mut self, link: &Link) -> Result<Option<State>, Close> {
+        if *self == Self::Passed {
+            return Ok(None);
+        }
         let ctx = &link.ctx;
         if *self == Self::Pending
             && let Some(wait) = ctx
                 .shared
                 .cluster
-                .first_host_denials(ctx.client.address.ip())
+                .first_host_denials(ctx.client.address.ip(), link.upstream.is_open())
         {
             *self = Self::Waited;
             return Ok(Some(State::AwaitingAcls(Box::pin(wait))));

@@ -4,6 +4,7 @@ mod admin_server;
 mod config_requests;
 mod denied_hosts;
 mod shared_certificate;
+mod unlisted_acls;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,7 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kafka_protocol::messages::create_acls_request::AclCreation;
 use sizegate_test_support::acl::Acl;
+use sizegate_test_support::client::text;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::Builder;
 use sizegate_test_support::{
@@ -23,7 +26,7 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// Every user's password.
 const PASSWORD: &str = "pw";
 /// The users other than `proxy`, which is a super user. Each has only the ACLs that a test grants.
-const USERS: [&str; 4] = ["ann", "ben", "stranger", "limited"];
+const USERS: [&str; 5] = ["ann", "ben", "stranger", "limited", "everywhere"];
 const PROXY_LOGIN: &str = "sasl: {mechanism: PLAIN, username: proxy, password: pw}";
 
 /// Returns the broker. Both of its TLS listeners require a certificate, and the certificate `client` is a super user.
@@ -45,6 +48,14 @@ fn guarded() -> &'static Kafka {
         .with_acls_except_for(&["proxy", "CN=client"])
         .property("listener.name.tls.ssl.client.auth", "required")
         .property("listener.name.sasltls.ssl.client.auth", "required")
+        .property(
+            "listener.name.sasl.sasl.enabled.mechanisms",
+            "PLAIN,SCRAM-SHA-512,TICKET",
+        )
+        .property(
+            "listener.name.sasl.ticket.sasl.jaas.config",
+            "TicketLogin required;",
+        )
         .property("listener.name.sasl.plain.sasl.jaas.config", &jaas)
         .property("listener.name.sasltls.plain.sasl.jaas.config", &jaas);
         Kafka::start(LATEST_KAFKA, options)
@@ -115,6 +126,18 @@ fn late(broker: String) -> (SocketAddr, Arc<AtomicBool>) {
         }
     });
     (address, is_up)
+}
+
+/// Returns an ACL that denies a principal every operation on the topic from this host or network.
+fn denial(principal: &str, topic: &str, host: &str) -> AclCreation {
+    AclCreation::default()
+        .with_resource_type(2)
+        .with_resource_name(text(topic))
+        .with_resource_pattern_type(3)
+        .with_principal(text(principal))
+        .with_host(text(host))
+        .with_operation(2)
+        .with_permission_type(2)
 }
 
 fn logged_in(mut connection: Connection, user: &str) -> Connection {

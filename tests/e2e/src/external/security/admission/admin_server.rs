@@ -1,6 +1,7 @@
 //! Tests which addresses may read the page and the API.
 
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 
 use sizegate_test_support::{Connection, Sizegate, command, eventually, http, tcp};
 
@@ -74,6 +75,62 @@ fn another_address_is_refused_until_either_advised_key_admits_it() {
             tokens.map(|token| status_from(source, &proxy, token)),
             [401, 401, 200],
             "{source}"
+        );
+    }
+}
+
+/// Requests a path from 127.0.0.1 under this host name.
+fn status_as(host: &str, proxy: &Sizegate, path: &str, token: &str) -> u16 {
+    let mut stream = TcpStream::connect(("127.0.0.1", proxy.admin().port())).unwrap();
+    let request =
+        format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\n\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_local_request_needs_a_local_host_name_until_either_advised_key_admits_it() {
+    const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+    const FOREIGN: &str = "rebound.example:9644";
+    for is_public in [true, false] {
+        // A peer on this host does not admit the browser that shares its address.
+        let file = ConfigFile::new("admin: {peers: ['127.0.0.1:1']}");
+        let builder = file.builder(&guarded().bootstrap());
+        let mut proxy = if is_public {
+            builder.on_all_interfaces()
+        } else {
+            builder
+        }
+        .start();
+        for path in PROTECTED {
+            assert_eq!(
+                status_as(FOREIGN, &proxy, path, ""),
+                421,
+                "{path} {is_public}"
+            );
+        }
+        for host in ["localhost:9644", "127.0.0.1:9644", "[::1]:9644"] {
+            assert_eq!(status_as(host, &proxy, "/", ""), 200, "{host} {is_public}");
+        }
+        assert_eq!(
+            ["/livez", "/readyz", "/metrics"].map(|path| status_as(FOREIGN, &proxy, path, "")),
+            [200, 200, if is_public { 200 } else { 421 }]
+        );
+
+        file.reload(&mut proxy, "admin: {trusted_networks: [127.0.0.1/32]}");
+        assert_eq!(status_as(FOREIGN, &proxy, "/", ""), 200);
+
+        let token_file = file.0.with_file_name("token");
+        std::fs::write(&token_file, TOKEN).unwrap();
+        file.reload(
+            &mut proxy,
+            &format!("admin: {{token_file: {}}}", token_file.display()),
+        );
+        assert_eq!(
+            ["", TOKEN].map(|token| status_as(FOREIGN, &proxy, "/", token)),
+            [401, 200]
         );
     }
 }

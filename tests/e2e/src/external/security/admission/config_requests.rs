@@ -1,11 +1,13 @@
 //! Tests that only a user who may make a config request learns why sizegate refuses it.
 
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{
-    AlterConfigsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest, TopicName,
-    alter_configs_request as replace, create_topics_request as create,
-    incremental_alter_configs_request as change,
+    AlterConfigsRequest, ApiKey, CreateTopicsRequest, CreateTopicsResponse,
+    IncrementalAlterConfigsRequest, TopicName, alter_configs_request as replace,
+    create_topics_request as create, incremental_alter_configs_request as change,
 };
 use sizegate_test_support::client::text;
+use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::{Connection, Sizegate, admin, unique};
 
 use super::{PROXY_LOGIN, grant, guarded, logged_in};
@@ -14,6 +16,7 @@ use crate::external::security::trust::config_changes::streams_heartbeat;
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const TOO_LARGE: &str = "9000000";
+const RULES: &str = "rules: [{name: secret-rule, topics: ['*'], topic_config: {brokers: true, max_message_bytes: {max: 2MiB}}}]";
 
 #[derive(Debug, Clone, Copy)]
 enum Api {
@@ -78,7 +81,7 @@ fn raise(connection: &mut Connection, api: Api, name: &str) -> (i16, String) {
 fn governing_proxy() -> Sizegate {
     Sizegate::builder(&guarded().sasl_bootstrap())
         .cluster(&format!("admin: {{{PROXY_LOGIN}}}"))
-        .yaml("rules: [{name: secret-rule, topics: ['*'], topic_config: {brokers: true, max_message_bytes: {max: 2MiB}}}]")
+        .yaml(RULES)
         .start()
 }
 
@@ -154,5 +157,28 @@ fn a_user_who_may_alter_or_create_but_not_describe_gets_the_explanation_and_noth
     assert_eq!(
         admin::metadata(&mut Connection::open(kafka.bootstrap()), &[&absent]).topics[0].error_code,
         3
+    );
+}
+
+/// Uses a scripted broker, because Apache Kafka offers version 2. Like Kafka, it closes the connection for a version that it lacks.
+#[test]
+fn a_service_without_create_topics_version_2_still_gives_the_refusal() {
+    let broker = Broker::start(&[], |request, _| {
+        (request.api_key == ApiKey::CreateTopics as i16).then(|| {
+            if request.version < 3 {
+                return vec![Step::Close];
+            }
+            let topics = request.decode::<CreateTopicsRequest>().topics.into_iter();
+            let valid = topics.map(|topic| CreatableTopicResult::default().with_name(topic.name));
+            vec![Step::Send(request.response(
+                &CreateTopicsResponse::default().with_topics(valid.collect()),
+            ))]
+        })
+    });
+    let proxy = Sizegate::builder(&broker.bootstrap()).yaml(RULES).start();
+    let (code, message) = raise(&mut Connection::open(proxy.node(1)), Api::Create, "orders");
+    assert!(
+        code == 44 && message.contains("secret-rule"),
+        "{code} {message}"
     );
 }

@@ -3,13 +3,18 @@
 use std::sync::atomic::Ordering;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::{
+    DeleteTopicsRequest, DeleteTopicsResponse, MetadataRequest, MetadataResponse,
+    SaslHandshakeRequest, TopicName,
+};
 use sizegate_test_support::client::text;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Sizegate, Topic, acl, eventually, tcp,
+    Connection, Kafka, LATEST_KAFKA, Sizegate, Topic, acl, admin, eventually, tcp,
 };
 
-use super::{ConfigFile, HANG_TIMEOUT, PROXY_LOGIN, grant, guarded, late, logged_in, write};
+use super::{
+    ConfigFile, HANG_TIMEOUT, PROXY_LOGIN, denial, grant, guarded, late, logged_in, write,
+};
 
 /// Creates a topic to which ann and ben may write.
 fn shared_topic() -> Topic {
@@ -22,14 +27,7 @@ fn shared_topic() -> Topic {
 
 /// Denies ann every operation on the topic from this host or network.
 fn deny_ann(topic: &Topic, host: &str) -> AclCreation {
-    let denial = AclCreation::default()
-        .with_resource_type(2)
-        .with_resource_name(text(&topic.name))
-        .with_resource_pattern_type(3)
-        .with_principal(text("User:ann"))
-        .with_host(text(host))
-        .with_operation(2)
-        .with_permission_type(2);
+    let denial = denial("User:ann", &topic.name, host);
     acl::create(&guarded().bootstrap(), &denial);
     denial
 }
@@ -181,4 +179,94 @@ fn only_a_missing_permission_on_the_cluster_is_logged_and_everyone_is_then_serve
         Some(0)
     );
     assert!(!proxy.log().contains("ACL"), "{}", proxy.log());
+}
+
+/// Logs in with raw tokens of a mechanism that sizegate does not read, and deletes the topic. Returns the error code, or `None` if
+/// the connection is closed.
+fn delete_after_raw_tokens(source: &str, server: &str, topic: &Topic) -> Option<i16> {
+    let mut connection = Connection::from_stream(tcp::connect_from(source, server));
+    let handshake = SaslHandshakeRequest::default().with_mechanism(text("TICKET"));
+    assert_eq!(connection.ask(&handshake, 0).error_code, 0);
+    for token in ["ann", ""] {
+        tcp::write_frame(connection.stream(), token.as_bytes()).ok()?;
+        connection.read_frame().ok()?;
+    }
+    tcp::write_frame(connection.stream(), b"the last token of the login").ok()?;
+    let request = DeleteTopicsRequest::default()
+        .with_topic_names(vec![TopicName(text(&topic.name))])
+        .with_timeout_ms(30_000);
+    connection.send(&request, 3);
+    let (_, response) = connection.try_receive::<DeleteTopicsResponse>(3).ok()?;
+    Some(response.responses[0].error_code)
+}
+
+#[test]
+fn a_login_with_raw_tokens_is_screened_before_any_request_can_pass_as_a_token() {
+    let (kafka, topic) = (guarded(), shared_topic());
+    grant("ann", &format!("Delete on `{}`", topic.name));
+    deny_ann(&topic, "127.0.7.2");
+    let proxy = ConfigFile::new(&config(""))
+        .builder(&kafka.sasl_bootstrap())
+        .start();
+    let topic_error = || {
+        admin::wait_for_changes(&kafka.bootstrap());
+        admin::metadata(&mut Connection::open(kafka.bootstrap()), &[&topic.name]).topics[0]
+            .error_code
+    };
+    assert_eq!(
+        delete_after_raw_tokens("127.0.7.2", &kafka.sasl_bootstrap(), &topic),
+        Some(29)
+    );
+    assert_eq!(
+        delete_after_raw_tokens("127.0.7.2", &proxy.node(1), &topic),
+        None
+    );
+    assert_eq!(topic_error(), 0);
+    proxy.log_line(&["reason=denied_host"]);
+
+    assert_eq!(
+        delete_after_raw_tokens("127.0.7.3", &proxy.node(1), &topic),
+        Some(0)
+    );
+    assert_eq!(topic_error(), 3);
+}
+
+#[test]
+fn an_acl_for_the_network_of_all_hosts_is_left_to_the_broker() {
+    let (kafka, open, closed) = (guarded(), shared_topic(), shared_topic());
+    // Another user, so that a failure shuts out no other test's clients.
+    for topic in [&open, &closed] {
+        grant("everywhere", &format!("Write on `{}`", topic.name));
+    }
+    acl::create(
+        &kafka.bootstrap(),
+        &denial("User:everywhere", &closed.name, "0.0.0.0/0"),
+    );
+    let proxy = ConfigFile::new(&config(""))
+        .builder(&kafka.sasl_bootstrap())
+        .start();
+    for server in [kafka.sasl_bootstrap(), proxy.node(1)] {
+        let mut connection = connect("127.0.8.2", &server, "everywhere");
+        assert_eq!(
+            [&open, &closed].map(|topic| write(&mut connection, topic)),
+            [Some(0), Some(29)]
+        );
+    }
+}
+
+#[test]
+fn a_network_that_cannot_be_parsed_is_logged_once_and_the_advised_form_is_applied() {
+    const NETWORK: &str = "127.000.009.002/31";
+    let (kafka, topic) = (guarded(), shared_topic());
+    deny_ann(&topic, NETWORK);
+    let proxy = ConfigFile::new(&config(""))
+        .builder(&kafka.sasl_bootstrap())
+        .start();
+    let mut ann = connect("127.0.9.2", &proxy.node(1), "ann");
+    assert_eq!(write(&mut ann, &topic), Some(0));
+    proxy.log_line(&["WARN", NETWORK, "not applied", "without leading zeros"]);
+
+    deny_ann(&topic, "127.0.9.2/31");
+    assert!(ann.is_closed_within(HANG_TIMEOUT));
+    assert_eq!(proxy.log().matches(NETWORK).count(), 1);
 }

@@ -100,6 +100,22 @@ fn a_sidecar_on_loopback_uses_the_certificate() {
 }
 
 #[test]
+fn a_loopback_listener_with_the_proxy_protocol_is_no_sidecar() {
+    let relayed = "listener: {proxy_protocol: {trusted_networks: [127.0.0.1/32]}}\n";
+    let file = ConfigFile::new(&(cluster("") + relayed));
+    let mut proxy = file.builder(&guarded().tls_bootstrap()).start_unready();
+    assert_eq!(proxy.process().wait(HANG_TIMEOUT), Some(64));
+    let error = proxy.process().stderr();
+    assert!(
+        error.contains("listener.proxy_protocol") && error.contains(FINDING),
+        "{error}"
+    );
+
+    let file = ConfigFile::new(&(cluster("") + relayed + IGNORE));
+    file.builder(&guarded().tls_bootstrap()).start();
+}
+
+#[test]
 fn a_certificate_for_the_control_plane_alone_is_not_shared() {
     let (kafka, ca) = (guarded(), guarded().certs().ca());
     let file = ConfigFile::new(&format!(
