@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join, join_all};
 use sizegate_cluster::{Cluster, LimitsError, Lookup, TopicLimit, TopicName};
 use sizegate_policy::Policy;
 use sizegate_policy::lifetime::{Placement, SettingsLookup};
@@ -177,10 +177,24 @@ fn needs_recent_settings(batch: &ToRewrite, name: &str) -> bool {
 
 /// Asks a broker about a topic and its settings, because it may have been changed or created again.
 async fn refresh(cluster: &Cluster, name: &str, node_id: Option<i32>) -> Option<Lookup> {
+    let began = clock::now();
     let found = cluster.recheck_topic(TopicName::Name(name), node_id, MAX_SETTINGS_AGE);
-    match found.await {
+    // Queries that are made together are sent together, so that a request waits for a slow broker only once.
+    let cached = cluster.topic(name);
+    let early = OptionFuture::from(
+        cached
+            .as_ref()
+            .map(|it| cluster.read_limits(it, node_id, MAX_SETTINGS_AGE)),
+    );
+    let (found, early) = join(found, early).await;
+    match found {
         Lookup::Found(topic) => {
-            match cluster.read_limits(&topic, node_id, MAX_SETTINGS_AGE).await {
+            let max_age = MAX_SETTINGS_AGE.saturating_add(clock::since(began));
+            let read = match early.filter(|_| cached.is_some_and(|it| Arc::ptr_eq(&it, &topic))) {
+                Some(read) => read,
+                None => cluster.read_limits(&topic, node_id, max_age).await,
+            };
+            match read {
                 // The cache has replaced or forgotten the topic.
                 Err(LimitsError::Gone) if topic.is_retired() => None,
                 Err(LimitsError::Gone) => Some(Lookup::Absent),

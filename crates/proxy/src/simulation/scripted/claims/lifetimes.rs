@@ -118,7 +118,7 @@ fn a_large_record_waits_until_the_settings_show_compaction() {
         let history = passes(&with_configs(FaultKind::NoConfigs, 0, 6000, scenario));
         let first = &history.errors[0];
         assert_eq!(first.code, NOT_ENOUGH_REPLICAS);
-        let words = format!("the settings of {}", compacted.name);
+        let words = format!("the settings of {}", topic.name);
         assert!(first.message.contains(&words), "{}", first.message);
         assert_eq!(result(&history), (Some(MESSAGE_TOO_LARGE), 0));
     }
