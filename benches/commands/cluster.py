@@ -83,6 +83,11 @@ class Size(NamedTuple):
         return f"{family}-{use}{self.factor}-main"
 
 
+def twin(topic: str) -> str:
+    """Names a topic with the same contents and rule, for a command that can run only once."""
+    return topic.replace("-main", "twin-main")
+
+
 @contextmanager
 def running(program: str, config: Path, ports: Ports) -> Iterator[int]:
     """Runs a proxy, and yields its process id once it is ready."""
@@ -148,16 +153,17 @@ def spread(topic: str, count: int, size: int, partitions: int = PARTITIONS) -> I
     return ((topic, number % partitions, size) for number in range(count))
 
 
-def fill(program: str, directory: Path, ports: Ports, size: Size, filled_topics: int) -> None:
+def fill(program: str, directory: Path, ports: Ports, size: Size, filled_topics: int, has_twins: bool) -> None:
     """Adds what this size needs. The first `filled_topics` topics of each kind already have their records."""
     partitions = {size.topic("orders", "wide"): size.wide_partitions}
     for number in range(size.topics):
         for name in ("claims-{}-main", "logs-{}-main", "logs-{}-main.oversized", "orders-{}-main", "orders-{}-main-dlt"):
             partitions[name.format(number)] = 1
-    for use in ("intact", "lost", "restored"):
-        partitions.update({size.topic("claims", use) + suffix: PARTITIONS for suffix in ("", ".claim.missing")})
-    for use in ("redriven", "waiting"):
-        partitions.update({size.topic("logs", use) + suffix: PARTITIONS for suffix in ("", ".oversized")})
+    restored, redriven = ([topic, twin(topic)] if has_twins else [topic] for topic in (size.topic("claims", "restored"), size.topic("logs", "redriven")))
+    for topic in (size.topic("claims", "intact"), size.topic("claims", "lost"), *restored):
+        partitions.update({topic + suffix: PARTITIONS for suffix in ("", ".claim.missing")})
+    for topic in (size.topic("logs", "waiting"), *redriven):
+        partitions.update({topic + suffix: PARTITIONS for suffix in ("", ".oversized")})
     create(ports.broker, partitions)
 
     config = directory / "direct.yaml"
@@ -167,11 +173,12 @@ def fill(program: str, directory: Path, ports: Ports, size: Size, filled_topics:
             topics = (f"{family}-{number}-main" for number in range(filled_topics, size.topics))
             produce(ports.proxy, (record for topic in topics for record in spread(topic, count, value_bytes, 1)))
         produce(ports.proxy, spread(size.topic("orders", "wide"), 100 * size.wide_partitions, 2_000, size.wide_partitions))
-        produce(ports.proxy, spread(size.topic("logs", "redriven"), size.records, 1_100))
+        for topic in redriven:
+            produce(ports.proxy, spread(topic, size.records, 1_100))
         produce(ports.proxy, spread(size.topic("logs", "waiting"), size.waiting_records, 1_100))
         for use in ("intact", "lost"):
             produce(ports.proxy, spread(size.topic("claims", use), size.lost_values, LOST_VALUE_BYTES))
-        restored = size.topic("claims", "restored")
-        produce(ports.proxy, spread(restored, size.records, 5_000))
-        with hidden(directory, restored):
-            subprocess.run(consume_command(ports.proxy, restored), check=True, timeout=1200)
+        for topic in restored:
+            produce(ports.proxy, spread(topic, size.records, 5_000))
+            with hidden(directory, topic):
+                subprocess.run(consume_command(ports.proxy, topic), check=True, timeout=1200)

@@ -24,6 +24,7 @@ from cluster import (
     fill,
     hidden,
     running,
+    twin,
 )
 from relay import Relay, Traffic
 
@@ -41,11 +42,14 @@ class Job(NamedTuple):
 
     arguments: str
     peer: tuple[str, list[str]] | None = None
+    topic: str | None = None
+    """The topic that the command changes. The earlier binary gets its twin."""
 
 
 class Bench:
     def __init__(self, args: argparse.Namespace) -> None:
-        self.program: str = args.measure or args.sizegate
+        self.program: str = args.sizegate
+        self.before: str | None = args.before
         self.only: list[str] = args.only
         self.timeout: int = args.timeout
         self.directory = Path(args.directory)
@@ -88,6 +92,9 @@ class Bench:
         for job in jobs(size, self.ports):
             if self.is_selected(job.arguments):
                 peer_seconds = self.run(*job.peer) if job.peer else None
+                if self.before:
+                    arguments = job.arguments.replace(job.topic, twin(job.topic)) if job.topic else job.arguments
+                    self.run(f"`{job.arguments}`, before", [self.before, *arguments.split()], peer_seconds)
                 self.run(f"`{job.arguments}`", [self.program, *job.arguments.split()], peer_seconds)
 
     def routes(self, pid: int) -> None:
@@ -126,9 +133,10 @@ def jobs(size: Size, ports: Ports) -> Iterator[Job]:
     yield from map(Job, ["claim retention-check", "claim capacity --events-per-day 1000000 --value-bytes 1MiB", "claim orphans"])
     yield Job(f"claim verify {intact}", ("rclone hashes the topic's objects", download))
     yield Job("claim gc", ("rclone lists the bucket", listing))
-    yield from map(Job, [f"claim fallback {restored} --output json", f"claim redrive {restored}", f"claim redrive {restored} --apply"])
+    yield from map(Job, [f"claim fallback {restored} --output json", f"claim redrive {restored}"])
+    yield Job(f"claim redrive {restored} --apply", topic=restored)
     yield from map(Job, ["divert list", f"divert list {waiting}", f"divert list {waiting} --output json", f"divert redrive {waiting} --exceed-rule"])
-    yield Job(f"divert redrive {redriven} --exceed-rule --apply")
+    yield Job(f"divert redrive {redriven} --exceed-rule --apply", topic=redriven)
 
 
 def cpu_seconds_of(pid: int) -> float:
@@ -148,7 +156,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench.sh commands", description=__doc__)
     parser.add_argument("--sizes", type=int, nargs="+", default=[1, 10], metavar="FACTOR", help="multiples of the usual size (default: 1 10)")
     parser.add_argument("--only", nargs="+", default=[], metavar="TEXT", help="run only the jobs whose names contain one of these texts")
-    parser.add_argument("--measure", metavar="PATH", help="another sizegate binary to measure on the same data")
+    parser.add_argument("--before", type=os.path.realpath, metavar="PATH", help="another sizegate binary, which runs each command first")
     parser.add_argument("--timeout", type=int, default=300, metavar="SECONDS", help="the time after which a job is stopped (default: 300)")
     parser.add_argument("--first-port", type=int, required=True, help=argparse.SUPPRESS)
     for internal in ("--sizegate", "--directory"):
@@ -157,7 +165,7 @@ def main() -> None:
 
     bench, filled_topics = Bench(args), 0
     for size in map(Size, sorted(args.sizes)):
-        fill(args.sizegate, bench.directory, bench.ports, size, filled_topics)
+        fill(args.sizegate, bench.directory, bench.ports, size, filled_topics, bool(args.before))
         filled_topics = size.topics
         print(f"\n{size.factor} times the usual size\n")
         print_row(HEAD)

@@ -15,7 +15,7 @@ need /usr/bin/time time
 python=$(scripts/install/python-env.sh)
 PATH=$PATH:$(dirname "$(scripts/install/debian.sh kcat)")
 use_conda rclone 1.73.3 || need rclone rclone
-use_conda minio-server 2025.01.20.14.49.07 || command -v minio >/dev/null || { echo "This needs micromamba or MinIO." >&2 && exit 2; }
+minio=$(scripts/install/object-stores.sh minio)
 # The broker has thousands of partitions.
 ulimit -n "$(ulimit -Hn)"
 
@@ -33,7 +33,7 @@ first=$(free_ports 9)
 broker=$first distant_listener=$((first + 2)) distant_broker=$((first + 3)) store=$((first + 4))
 mkdir -p "$dir/store/claims"
 MINIO_ROOT_USER=bench MINIO_ROOT_PASSWORD=benchbench MINIO_BROWSER=off MINIO_UPDATE=off \
-    minio server --quiet --certs-dir "$dir/certs" --address 127.0.0.1:$store "$dir/store" >"$dir/minio.log" 2>&1 </dev/null &
+    "$minio" server --quiet --certs-dir "$dir/certs" --address 127.0.0.1:$store "$dir/store" >"$dir/minio.log" 2>&1 </dev/null &
 pids+=($!)
 
 scripts/kafka/kafka-properties.sh "$dir" "$broker"

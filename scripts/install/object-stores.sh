@@ -1,16 +1,22 @@
 #!/usr/bin/env bash
-# object-stores.sh moto | s3s-fs | azurite   an object store to test with, pinned; prints what starts it:
+# object-stores.sh moto | s3s-fs | minio | azurite   an object store to test with, pinned; prints what starts it:
 #   moto      the Python interpreter that has moto (its server keeps objects in memory) and boto3
 #   s3s-fs    the program (objects are files)
+#   minio     the program, from conda-forge
 #   azurite   the folder of Node.js modules that has it
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/lib.sh
+. scripts/tools.sh
 
 s3s_fs=0.14.1
 
 case ${1:-} in
   moto) python_venv stores/moto tests/stores/moto/requirements.txt ;;
+  minio)
+    use_conda minio-server 2025.01.20.14.49.07 || true
+    command -v minio || { echo "This needs micromamba or MinIO." >&2 && exit 2; }
+    ;;
   azurite) npm_modules stores/azurite tests/stores/azurite ;;
   s3s-fs)
     # Optimising all of it takes minutes, so only the benchmarks do. The hash functions are always optimised, because they
@@ -32,7 +38,7 @@ case ${1:-} in
     echo "$root/bin/s3s-fs"
     ;;
   *)
-    sed -n '2,5s/^# //p' "$0" >&2
+    sed -n '2,6s/^# //p' "$0" >&2
     exit 64
     ;;
 esac

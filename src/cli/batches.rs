@@ -109,10 +109,13 @@ impl OpenBatches<'_> {
     /// Returns the next batch with its partition. An unreadable batch is an error.
     pub(super) async fn next(&mut self) -> Result<Option<(i32, OpenBatch)>, String> {
         let describe_error = |error| self.source.describe(&error);
-        while let Some(batch) = self.scan.next().await.map_err(describe_error)? {
+        while let Some(stored) = self.scan.fetch().await.map_err(describe_error)? {
             self.source.show_progress(|| self.scan.batches.progress());
-            self.source.pace(batch.stored.bytes.len()).await;
-            let (partition, offset) = (batch.stored.partition, batch.stored.base_offset);
+            self.source.pace(stored.bytes.len()).await;
+            let (partition, offset) = (stored.partition, stored.base_offset);
+            let Some(batch) = self.scan.open(stored).await else {
+                continue;
+            };
             match batch.opened {
                 Ok(opened) => return Ok(Some((partition, opened))),
                 // sizegate does not write the old message formats.

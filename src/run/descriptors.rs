@@ -67,7 +67,7 @@ pub(super) fn fit_connections(
 }
 
 /// Raises the soft limit on open files to the hard limit. Returns the resulting limit, or `None` if it is unlimited.
-pub(super) fn raise_limit() -> Option<usize> {
+pub(crate) fn raise_limit() -> Option<usize> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
     let before = getrlimit(Resource::Nofile);

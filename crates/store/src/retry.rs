@@ -5,12 +5,24 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use sizegate_net::{Window, WindowSizes};
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::FailureClass;
+use tokio::time::sleep;
 
 use crate::failure::Failure;
 use crate::system;
 use crate::transport::Attempt;
+
+/// The most requests that a command has in flight to one store.
+pub const MAX_COMMAND_REQUESTS: usize = 32;
+
+/// The sizes of a command's window for one store, in requests.
+pub(crate) const WINDOW_SIZES: WindowSizes = WindowSizes {
+    smallest: 1,
+    first: 8,
+    largest: MAX_COMMAND_REQUESTS as u64,
+};
 
 /// The retry policy and timeouts of a store operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,18 +77,72 @@ impl RetryPolicy {
         let mut left = self.attempts.max(1);
         loop {
             left = left.saturating_sub(1);
-            // Tokio panics if it cannot start a thread for a file operation, which must not end a periodic task.
-            let attempt = AssertUnwindSafe(operation()).catch_unwind();
-            let failure = match Attempt::run(self.stall_timeout(bytes), attempt).await {
-                Some(Ok(Ok(done))) => return Ok(done),
-                Some(Ok(Err(failure))) => failure,
-                Some(Err(_)) => Failure::stopped("the operation panicked: see the log"),
-                None => Failure::timeout(),
+            let failure = match self.attempt(bytes, operation()).await {
+                Ok(done) => return Ok(done),
+                Err(failure) => failure,
             };
             if left == 0 || failure.class != FailureClass::Transient {
                 return Err(failure);
             }
-            tokio::time::sleep(system::next_delay(&mut backoff, Jitter::Full)).await;
+            sleep(system::next_delay(&mut backoff, Jitter::Full)).await;
+        }
+    }
+
+    /// Like [`Self::run`], within a window. Only the first attempt, and those that had the store to themselves, count.
+    pub(crate) async fn run_within<T, F>(
+        &self,
+        window: &Window,
+        bytes: usize,
+        mut operation: impl FnMut() -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        // Without jitter, the pauses outlast a store that counts its requests by the second.
+        let mut backoff = Backoff::new(self.first_pause, self.longest_pause);
+        let (mut failed, mut permit) = (0_u32, window.acquire(1).await);
+        loop {
+            let failure = match self.attempt(bytes, operation()).await {
+                Err(failure) if failure.class == FailureClass::Transient => failure,
+                answer => {
+                    permit.answered();
+                    return answer;
+                }
+            };
+            if failure == Failure::timeout() {
+                permit.timed_out();
+            } else {
+                permit.throttled(Duration::ZERO);
+            }
+            let is_conclusive = permit.is_conclusive();
+            let mut pause = self.first_pause;
+            if is_conclusive || failed == 0 {
+                (failed, pause) = (failed.saturating_add(1), backoff.next_delay());
+            }
+            if !is_conclusive {
+                drop(permit);
+                sleep(pause).await;
+                permit = window.acquire(1).await;
+            } else if failed < self.attempts {
+                sleep(pause).await;
+            } else {
+                permit.gave_up();
+                return Err(failure);
+            }
+        }
+    }
+
+    async fn attempt<T>(
+        &self,
+        bytes: usize,
+        operation: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        // Tokio panics if it cannot start a thread for a file operation, which must not end a periodic task.
+        let attempt = AssertUnwindSafe(operation).catch_unwind();
+        match Attempt::run(self.stall_timeout(bytes), attempt).await {
+            Some(Ok(result)) => result,
+            Some(Err(_)) => Err(Failure::stopped("the operation panicked: see the log")),
+            None => Err(Failure::timeout()),
         }
     }
 }

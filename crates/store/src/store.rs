@@ -21,12 +21,13 @@ use std::time::SystemTime;
 use arc_swap::ArcSwap;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use sizegate_net::Window;
 use sizegate_protocol::vocabulary::StoreOutcome;
 use sizegate_ticket::{FailureClass, ObjectKey};
 
 pub(crate) use self::download::{Download, size_mismatch};
 use crate::failure::{ErrorDetails, Failure};
-use crate::retry::RetryPolicy;
+use crate::retry::{RetryPolicy, WINDOW_SIZES};
 
 /// An object store and sizegate's folder within it.
 #[derive(Clone)]
@@ -36,6 +37,8 @@ pub struct Store {
     /// The directory of a store in the file system.
     pub(crate) directory: Option<PathBuf>,
     pub(crate) retry_policy: RetryPolicy,
+    /// The window of a command, which all clones share.
+    window: Option<Arc<Window>>,
 }
 
 /// The part of a store that a reload replaces.
@@ -97,6 +100,7 @@ impl Store {
             folder,
             directory: None,
             retry_policy: RetryPolicy::default(),
+            window: None,
         }
     }
 
@@ -127,6 +131,28 @@ impl Store {
         self
     }
 
+    /// Returns the store for a command, whose concurrent operations adapt to what the store can take. All of them must be polled.
+    pub fn with_window(mut self) -> Self {
+        self.window = Some(Arc::new(Window::new(WINDOW_SIZES)));
+        self
+    }
+
+    /// Runs an operation, and retries transient failures. `bytes` is the amount of data whose progress cannot be observed.
+    pub(crate) async fn run<T, F>(
+        &self,
+        bytes: usize,
+        operation: impl FnMut() -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        match &self.window {
+            // The box keeps the futures of the proxy, which has no window, small.
+            Some(window) => Box::pin(self.retry_policy.run_within(window, bytes, operation)).await,
+            None => self.retry_policy.run(bytes, operation).await,
+        }
+    }
+
     pub(crate) fn path(&self, key: &str) -> Path {
         self.folder.parts().chain(Path::from(key).parts()).collect()
     }
@@ -138,7 +164,6 @@ impl Store {
     pub async fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, Failure> {
         let (client, path) = (self.client(), self.path(key.key()));
         let result = self
-            .retry_policy
             .run(0, || async {
                 let found = match client.head(&path).await {
                     // Only the response to a GET has a body that says what was not found.
@@ -160,7 +185,6 @@ impl Store {
     pub async fn delete(&self, key: &ObjectKey) -> Result<(), Failure> {
         let path = self.path(key.key());
         let deleted = self
-            .retry_policy
             .run(0, || async {
                 let deleted = self.client().delete(&path).await;
                 deleted.map_err(|error| Failure::of(&error))

@@ -10,7 +10,7 @@ impl Store {
     /// Returns the id of an object's current version, if the store has such ids.
     pub async fn version(&self, key: &ObjectKey) -> Result<Option<String>, Failure> {
         let path = self.path(key.key());
-        let head = self.retry_policy.run(0, || async {
+        let head = self.run(0, || async {
             let head = self.client().head(&path).await;
             head.map_err(|error| Failure::of(&error))
         });
@@ -21,7 +21,7 @@ impl Store {
     /// Returns whether this version of an object can still be read.
     pub async fn has_version(&self, key: &ObjectKey, version: &str) -> Result<bool, Failure> {
         let path = self.path(key.key());
-        let read = self.retry_policy.run(0, || async {
+        let read = self.run(0, || async {
             let options = GetOptions {
                 version: Some(version.to_owned()),
                 ..GetOptions::default()

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::OptionFuture;
 use sizegate_cluster::{Cluster, PartitionRange, ReadError, Readers, TopicReader, concurrently};
 use sizegate_net::deadline_in;
 use sizegate_policy::findings::claims::keys::SeenTicket;
@@ -14,6 +15,7 @@ use sizegate_protocol::text::first_chars;
 use sizegate_ticket::{
     Keys, Location, Namespace, OpenBatch, Rejection, RejectionCause, Ticket, Verifier,
 };
+use tokio::sync::Semaphore;
 
 use super::tickets::{key_id_of, mark_of};
 
@@ -30,6 +32,8 @@ const FETCH_BYTES: u32 = 256 << 10;
 /// The bytes that all unlikely topics share, and the least that one of them gets.
 pub(super) const SHARED_BYTES: u64 = 16 << 20;
 const MIN_SHARE_BYTES: u64 = 48 << 10;
+/// The number of unlikely topics that are searched at a time. Each can exceed the shared bytes by one batch.
+const MAX_SHARING_SEARCHES: usize = 8;
 const MAX_BATCH_BYTES: u32 = 16 << 20;
 /// The maximum length of a configured key id.
 const MAX_KEY_ID_CHARS: usize = 32;
@@ -68,6 +72,7 @@ pub(super) async fn sample(
     let others = others
         .iter()
         .map(|topic| (topic, share_bytes, &shared_bytes));
+    let sharing = &Semaphore::new(MAX_SHARING_SEARCHES);
     let reads = concurrently(
         likely.chain(others),
         async |(topic, max_bytes, left_bytes)| {
@@ -77,6 +82,7 @@ pub(super) async fn sample(
                 keys,
                 max_bytes,
                 left_bytes,
+                turns: (max_bytes < u64::MAX).then_some(sharing),
             };
             let mut read = None;
             if tokio::time::Instant::now() < deadline && left_bytes.get() > 0 {
@@ -110,6 +116,8 @@ struct Sampler<'a> {
     max_bytes: u64,
     /// The bytes that this topic and others may still read.
     left_bytes: &'a Cell<u64>,
+    /// The turns of the topics that share those bytes.
+    turns: Option<&'a Semaphore>,
 }
 
 impl Sampler<'_> {
@@ -124,13 +132,17 @@ impl Sampler<'_> {
         let mut reader = (readers.open(self.topic).await?)
             .fetch_bytes(FETCH_BYTES.min(window_bytes))
             .largest_batch(MAX_BATCH_BYTES)
-            .stall_timeout(PARTITION_TIMEOUT);
+            .retry_time(PARTITION_TIMEOUT);
         let mut found = Vec::new();
         let ranges = reader.ranges(&reader.partitions()).await?;
+        let mut filled = ranges
+            .iter()
+            .filter(|range| !range.offsets.is_empty())
+            .peekable();
+        let _turn = OptionFuture::from(filled.peek().and(self.turns).map(Semaphore::acquire)).await;
         if self.left_bytes.get() == 0 {
             return Ok(None);
         }
-        let filled = ranges.iter().filter(|range| !range.offsets.is_empty());
         for range in filled.take(MAX_PARTITIONS) {
             let ([_, widest], mut head) = (WINDOWS, range.clone());
             head.offsets.end = head

@@ -1,12 +1,17 @@
 //! Writes the records of a redrive: those of one partition in order, and different partitions at the same time.
 //!
-//! Invariant: a partition has one write in flight, so a record is never stored before an earlier one whose write has failed.
+//! Invariants:
+//! * A partition has one write in flight, so a record is never stored before an earlier one whose write has failed.
+//! * Nothing is sent while a broker throttles. It would read the write later, even after the command has been killed and the next
+//!   run has found the record missing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{try_join, try_join_all};
 use sizegate_cluster::{Cluster, Producer};
+use sizegate_net::{Window, WindowSizes};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -15,6 +20,16 @@ use tokio_util::sync::CancellationToken;
 const MAX_QUEUED_BYTES: u32 = 32 << 20;
 /// The least that a record counts for.
 const MIN_RECORD_BYTES: u32 = 4 << 10;
+/// The sizes of the window for writes, in bytes.
+const WINDOW_SIZES: WindowSizes = WindowSizes {
+    smallest: MIN_RECORD_BYTES as u64,
+    first: 256 << 10,
+    largest: MAX_QUEUED_BYTES as u64,
+};
+/// The time after which an answer halves the window. The producer repeats a write that takes twice as long.
+const SLOW_WRITE: Duration = Duration::from_secs(5);
+/// The longest pause that a broker can ask for.
+const MAX_THROTTLE_TIME: Duration = Duration::from_secs(600);
 
 /// The queue of each partition.
 pub(in crate::cli) struct Lanes<R> {
@@ -39,15 +54,16 @@ impl<R> Lanes<R> {
     }
 }
 
-/// Calls `write` for each record that `feed` queues. The first error of `write` ends everything. After an error of `feed`, the
-/// records that it has queued are still written.
+/// Calls `write`, which returns the broker's throttle time, for each record that `feed` queues. The first error of `write` ends
+/// everything. After an error of `feed`, the records that it has queued are still written.
 pub(in crate::cli) async fn write_in_order<R>(
     cluster: &Cluster,
     partitions: &[i32],
     feed: impl AsyncFnOnce(&Lanes<R>) -> Result<(), String>,
-    write: impl AsyncFn(&Producer, i32, R) -> Result<(), String>,
+    write: impl AsyncFn(&Producer, i32, R) -> Result<Duration, String>,
 ) -> Result<(), String> {
     let (producer, write) = (&cluster.producer(u32::MAX), &write);
+    let window = &Window::new(WINDOW_SIZES);
     let mut lanes = Lanes {
         queues: HashMap::new(),
         room: Arc::new(Semaphore::new(MAX_QUEUED_BYTES as usize)),
@@ -59,8 +75,14 @@ pub(in crate::cli) async fn write_in_order<R>(
                 let (queue, mut records) = unbounded_channel();
                 lanes.queues.insert(partition, queue);
                 async move {
-                    while let Some((record, _room)) = records.recv().await {
-                        write(producer, partition, record).await?;
+                    while let Some((record, room)) = records.recv().await {
+                        let permit = window.acquire(room.num_permits() as u64).await;
+                        let throttle_time = write(producer, partition, record).await?;
+                        if throttle_time.is_zero() && permit.elapsed() < SLOW_WRITE {
+                            permit.answered();
+                        } else {
+                            permit.throttled(throttle_time.min(MAX_THROTTLE_TIME));
+                        }
                     }
                     Ok::<_, String>(())
                 }

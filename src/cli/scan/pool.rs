@@ -18,11 +18,11 @@ use sizegate_proxy::{ConfirmationCache, DryRun, Shared};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::spawn_blocking;
 
 use super::tally::TopicTally;
 
-/// The maximum number of bytes read but not yet evaluated: four Fetch responses.
+/// The maximum number of bytes read but not yet evaluated: the largest Fetch response.
 const AHEAD_BYTES: usize = 16 << 20;
 /// The size of a chunk of work, large enough to make the handover's cost negligible.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -31,28 +31,46 @@ const MAX_WORKERS: usize = 8;
 
 const KIB: usize = 1024;
 
-/// The read-ahead capacity in KiB, which the pools of all topics share.
-pub(super) struct Capacity(Arc<Semaphore>);
-
-impl Capacity {
-    pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(AHEAD_BYTES / KIB)))
-    }
-}
-
-/// The workers for one topic.
+/// The workers, which all topics share. They end when the pool and its topics are dropped.
+#[derive(Clone)]
 pub(super) struct Pool {
     chunks: UnboundedSender<Chunk>,
-    workers: Vec<JoinHandle<TopicTally>>,
+    /// The read-ahead capacity in KiB.
     capacity: Arc<Semaphore>,
+}
+
+/// The batches of one topic on their way through the pool.
+pub(super) struct TopicWork {
+    pool: Pool,
+    results: Arc<Results>,
+    /// Receives the number of batches of each chunk that has been evaluated.
+    evaluated: (UnboundedSender<u64>, UnboundedReceiver<u64>),
     next: Vec<StoredBatch>,
     next_bytes: usize,
     /// The number of batches sent to the workers.
     dispatched: u64,
 }
 
+/// The partial results of one topic.
+struct Results {
+    topic: String,
+    max_examples: usize,
+    sample: u64,
+    /// The tallies that no worker is adding to.
+    tallies: parking_lot::Mutex<Vec<TopicTally>>,
+}
+
+impl Results {
+    fn take_tally(&self) -> TopicTally {
+        let spare = self.tallies.lock().pop();
+        spare.unwrap_or_else(|| TopicTally::new(self.max_examples, self.sample))
+    }
+}
+
 /// Consecutive batches.
 struct Chunk {
+    results: Arc<Results>,
+    evaluated: UnboundedSender<u64>,
     /// The number of preceding batches, so that sampling does not depend on which worker gets the chunk.
     first_index: u64,
     batches: Vec<StoredBatch>,
@@ -63,46 +81,50 @@ struct Chunk {
 type ChunkQueue = Arc<Mutex<UnboundedReceiver<Chunk>>>;
 
 impl Pool {
-    pub(super) fn new(
-        shared: &Arc<Shared>,
-        topic: &str,
-        capacity: &Capacity,
-        tally: impl Fn() -> TopicTally,
-    ) -> Self {
-        let (mut pool, waiting) = Self::without_workers(capacity);
+    pub(super) fn start(shared: &Arc<Shared>) -> Self {
+        let (pool, waiting) = Self::without_workers();
         let waiting = Arc::new(Mutex::new(waiting));
         let confirmed = ConfirmationCache::default();
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
-        let start = |_| {
-            let worker = Worker {
-                topic: topic.to_owned(),
-                tally: tally(),
-                decoders: Decoders::default(),
-            };
+        for _ in 0..workers.min(MAX_WORKERS) {
             let (shared, waiting) = (Arc::clone(shared), Arc::clone(&waiting));
             let (confirmed, runtime) = (confirmed.clone(), Handle::current());
             spawn_blocking(move || {
-                let trial = DryRun::new(shared, confirmed);
-                runtime.block_on(worker.work(trial, waiting))
-            })
-        };
-        pool.workers = (0..workers.clamp(1, MAX_WORKERS)).map(start).collect();
+                let worker = Worker {
+                    trial: DryRun::new(shared, confirmed),
+                    decoders: Decoders::default(),
+                };
+                runtime.block_on(worker.work(waiting));
+            });
+        }
         pool
     }
 
-    fn without_workers(capacity: &Capacity) -> (Self, UnboundedReceiver<Chunk>) {
+    fn without_workers() -> (Self, UnboundedReceiver<Chunk>) {
         let (chunks, waiting) = unbounded_channel();
-        let pool = Self {
-            chunks,
-            workers: Vec::new(),
-            capacity: Arc::clone(&capacity.0),
+        let capacity = Arc::new(Semaphore::new(AHEAD_BYTES / KIB));
+        (Self { chunks, capacity }, waiting)
+    }
+
+    /// Starts the work on a topic, with the arguments of its [`TopicTally`].
+    pub(super) fn topic(&self, topic: &str, max_examples: usize, sample: u64) -> TopicWork {
+        TopicWork {
+            pool: self.clone(),
+            results: Arc::new(Results {
+                topic: topic.to_owned(),
+                max_examples,
+                sample,
+                tallies: parking_lot::Mutex::default(),
+            }),
+            evaluated: unbounded_channel(),
             next: Vec::new(),
             next_bytes: 0,
             dispatched: 0,
-        };
-        (pool, waiting)
+        }
     }
+}
 
+impl TopicWork {
     /// Queues the next batch. Waits if the workers are behind.
     pub(super) async fn submit(&mut self, batch: StoredBatch) {
         self.next_bytes.increase_by(batch.bytes.len());
@@ -117,7 +139,7 @@ impl Pool {
         let bytes = std::mem::take(&mut self.next_bytes);
         // A batch larger than the whole capacity takes all of it.
         let kib = bytes.min(AHEAD_BYTES).div_ceil(KIB);
-        let capacity = Arc::clone(&self.capacity);
+        let capacity = Arc::clone(&self.pool.capacity);
         let Ok(capacity) = capacity
             .acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX))
             .await
@@ -127,7 +149,9 @@ impl Pool {
         let first_index = self.dispatched;
         self.dispatched.increase_by(batches.len() as u64);
         // If no worker is left, `finish` reports the error.
-        let _ = self.chunks.send(Chunk {
+        let _ = self.pool.chunks.send(Chunk {
+            results: Arc::clone(&self.results),
+            evaluated: self.evaluated.0.clone(),
             first_index,
             batches,
             _capacity: capacity,
@@ -137,38 +161,56 @@ impl Pool {
     /// Waits for the workers and merges their results.
     pub(super) async fn finish(mut self) -> Result<TopicTally, String> {
         self.dispatch().await;
-        drop(self.chunks);
-        let mut all: Option<TopicTally> = None;
-        for worker in self.workers {
-            let found = worker.await.map_err(|error| error.to_string())?;
-            match &mut all {
-                Some(all) => all.merge(found),
-                None => all = Some(found),
-            }
+        let (sender, mut evaluated) = self.evaluated;
+        drop(sender);
+        let mut missing = self.dispatched;
+        while let Some(batches) = evaluated.recv().await {
+            missing.decrease_by(batches);
         }
-        all.ok_or_else(|| "no scan worker was started".to_owned())
+        if missing > 0 {
+            return Err(format!(
+                "a worker has stopped while it scanned {}",
+                self.results.topic
+            ));
+        }
+        let mut all = self.results.take_tally();
+        self.results
+            .tallies
+            .lock()
+            .drain(..)
+            .for_each(|tally| all.merge(tally));
+        Ok(all)
     }
 }
 
 /// A worker that evaluates one batch at a time.
 struct Worker {
-    topic: String,
-    tally: TopicTally,
+    trial: DryRun,
     decoders: Decoders,
 }
 
 impl Worker {
-    async fn work(mut self, mut trial: DryRun, chunks: ChunkQueue) -> TopicTally {
+    async fn work(mut self, chunks: ChunkQueue) {
         while let Some(chunk) = next(&chunks).await {
+            let mut tally = chunk.results.take_tally();
             for (batch, nth) in chunk.batches.iter().zip(chunk.first_index..) {
-                self.evaluate(batch, nth, &mut trial).await;
+                self.evaluate(&chunk.results.topic, batch, nth, &mut tally)
+                    .await;
             }
+            chunk.results.tallies.lock().push(tally);
+            // The scan may have been cancelled.
+            let _ = chunk.evaluated.send(chunk.batches.len() as u64);
         }
-        self.tally
     }
 
-    async fn evaluate(&mut self, batch: &StoredBatch, nth: u64, trial: &mut DryRun) {
-        let (tally, partition) = (&mut self.tally, batch.partition);
+    async fn evaluate(
+        &mut self,
+        topic: &str,
+        batch: &StoredBatch,
+        nth: u64,
+        tally: &mut TopicTally,
+    ) {
+        let partition = batch.partition;
         let header = BatchHeader::read(&batch.bytes).ok();
         // Skip the legacy message formats, which brokers do not accept.
         let Some(header) = header.filter(|header| header.magic == 2) else {
@@ -180,8 +222,9 @@ impl Worker {
             return;
         }
         let measured = tally.measure(&header, &batch.bytes, nth, &mut self.decoders);
-        let tried = trial
-            .judge(&self.topic, partition, &batch.bytes, measured)
+        let tried = self
+            .trial
+            .judge(topic, partition, &batch.bytes, measured)
             .await;
         tally.record_verdict(&tried, (partition, batch.base_offset), |violation| {
             largest_size(violation, &header, measured)
@@ -226,13 +269,18 @@ mod tests {
         }
     }
 
-    fn accepts(pool: &mut Pool, bytes: usize) -> bool {
+    fn without_workers() -> (TopicWork, UnboundedReceiver<Chunk>) {
+        let (pool, waiting) = Pool::without_workers();
+        (pool.topic("orders", 5, 1), waiting)
+    }
+
+    fn accepts(pool: &mut TopicWork, bytes: usize) -> bool {
         pool.submit(batch(bytes)).now_or_never().is_some()
     }
 
     #[test]
     fn the_pool_applies_backpressure_at_the_read_ahead_limit() {
-        let (mut pool, mut waiting) = Pool::without_workers(&Capacity::new());
+        let (mut pool, mut waiting) = without_workers();
         let chunks = AHEAD_BYTES / CHUNK_BYTES;
         assert!((0..chunks).all(|_| accepts(&mut pool, CHUNK_BYTES)));
         assert!(!accepts(&mut pool, CHUNK_BYTES));
@@ -246,11 +294,11 @@ mod tests {
 
     #[test]
     fn a_batch_larger_than_the_read_ahead_limit_is_admitted_alone() {
-        let (mut pool, mut waiting) = Pool::without_workers(&Capacity::new());
+        let (mut pool, mut waiting) = without_workers();
         assert!(accepts(&mut pool, CHUNK_BYTES));
         assert!(!accepts(&mut pool, 3 * AHEAD_BYTES));
         drop(waiting);
-        (pool, waiting) = Pool::without_workers(&Capacity::new());
+        (pool, waiting) = without_workers();
         assert!(accepts(&mut pool, 3 * AHEAD_BYTES));
         assert!(!accepts(&mut pool, CHUNK_BYTES));
         drop(waiting.try_recv().unwrap());
@@ -259,7 +307,7 @@ mod tests {
 
     #[test]
     fn small_batches_are_grouped_into_chunks_and_the_rest_is_flushed() {
-        let (mut pool, mut waiting) = Pool::without_workers(&Capacity::new());
+        let (mut pool, mut waiting) = without_workers();
         assert!((0..100).all(|_| accepts(&mut pool, CHUNK_BYTES / 40)));
         pool.dispatch().now_or_never().unwrap();
         let chunks: Vec<_> = std::iter::from_fn(|| waiting.try_recv().ok()).collect();

@@ -75,7 +75,9 @@ fn records_are_stored_intact_at_their_acknowledged_offsets() {
         assert_eq!(parts.iter().map(BTreeMap::len).sum::<usize>(), 300);
         let mut by_key = BTreeMap::new();
         for (record, written) in records.iter().zip(written) {
-            let RecordLocation { partition, offset } = written.unwrap();
+            let RecordLocation {
+                partition, offset, ..
+            } = written.unwrap();
             let found = &parts[partition as usize][&offset.unwrap()];
             assert_eq!((&found.key, &found.value), (&record.key, &record.value));
             let headers = found
@@ -120,7 +122,8 @@ fn records_for_a_missing_topic_are_delivered_once_it_is_created() {
             written,
             Ok(RecordLocation {
                 partition: 0,
-                offset: Some(n)
+                offset: Some(n),
+                throttle_time: std::time::Duration::ZERO,
             })
         );
     }

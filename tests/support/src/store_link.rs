@@ -13,6 +13,9 @@ use super::{lock, tcp};
 /// The maximum delay of its own threads that a throttled link makes up for.
 const MAX_CATCH_UP: Duration = Duration::from_secs(2);
 
+const SLOW_DOWN: &str =
+    "<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>";
+
 /// The way in which the link treats traffic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Condition {
@@ -27,6 +30,8 @@ pub enum Condition {
     Responds(&'static str, &'static str),
     /// The link carries this many bytes per second on average, across all connections.
     Throttled(u64),
+    /// The link forwards this many HTTP requests in each second, and answers the others with S3's `SlowDown`.
+    RateLimited(u32),
 }
 
 #[derive(Default)]
@@ -34,6 +39,8 @@ struct State {
     condition: Mutex<Condition>,
     /// The time at which the throttled link can carry more data.
     free_at: Mutex<Option<Instant>>,
+    /// The start of the current second, and the number of requests in it.
+    second: Mutex<Option<(Instant, u32)>>,
     sent_bytes: AtomicU64,
     received_bytes: AtomicU64,
     is_dropped: AtomicBool,
@@ -100,13 +107,18 @@ impl State {
                 _ if bytes == 0 => return Ok(()),
                 Condition::Down => return Ok(()),
                 Condition::Responds(status, body) if is_request => {
-                    let length = body.len();
-                    let head = format!("content-length: {length}\r\nconnection: close");
-                    let response = format!("HTTP/1.1 {status}\r\n{head}\r\n\r\n{body}");
-                    return from.write_all(response.as_bytes());
+                    return respond(from, status, body);
+                }
+                Condition::RateLimited(limit)
+                    if is_request && self.exceeds(limit, &buffer[..bytes]) =>
+                {
+                    return respond(from, "503 Slow Down", SLOW_DOWN);
                 }
                 Condition::Throttled(rate) => self.wait_for_link(bytes, rate, has_backlog),
-                Condition::Up | Condition::Stalled | Condition::Responds(..) => {}
+                Condition::Up
+                | Condition::Stalled
+                | Condition::Responds(..)
+                | Condition::RateLimited(_) => {}
             }
             let counter = if is_request {
                 &self.sent_bytes
@@ -117,6 +129,22 @@ impl State {
             to.write_all(&buffer[..bytes])?;
             has_backlog = bytes == buffer.len();
         }
+    }
+
+    /// Counts a request if one starts here, and returns whether it is beyond this second's limit.
+    fn exceeds(&self, limit: u32, data: &[u8]) -> bool {
+        let methods = ["GET /", "HEAD /", "PUT /", "POST /", "DELETE /"];
+        if !methods
+            .iter()
+            .any(|method| data.starts_with(method.as_bytes()))
+        {
+            return false;
+        }
+        let mut second = lock(&self.second);
+        let current = second.filter(|(start, _)| start.elapsed() < Duration::from_secs(1));
+        let (start, count) = current.unwrap_or((Instant::now(), 0));
+        *second = Some((start, count + 1));
+        count >= limit
     }
 
     /// Waits until the link has carried `bytes`. Data from a backlog follows the previous data without a gap, so that the rate
@@ -131,4 +159,9 @@ impl State {
         };
         std::thread::sleep(until.saturating_duration_since(now));
     }
+}
+
+fn respond(mut client: &TcpStream, status: &str, body: &str) -> io::Result<()> {
+    let head = format!("content-length: {}\r\nconnection: close", body.len());
+    client.write_all(format!("HTTP/1.1 {status}\r\n{head}\r\n\r\n{body}").as_bytes())
 }

@@ -27,9 +27,12 @@ pub enum Server {
     Moto,
     /// Stores objects in files, and validates signatures and checksums.
     S3sFs,
+    /// A production server, which only `make stress` installs.
+    Minio,
 }
 
 impl Server {
+    /// The servers that every test suite has.
     pub const ALL: [Self; 2] = [Self::Moto, Self::S3sFs];
 }
 
@@ -154,6 +157,25 @@ fn port_of(server: Server) -> u16 {
             // another checkout that shares the cache.
             let mut command = Command::new(python);
             command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port_text]);
+            command
+        }
+        Server::Minio => {
+            let mut command =
+                Command::new(programs::script("install/object-stores.sh", &["minio"]));
+            command.args([
+                "server",
+                "--quiet",
+                "--address",
+                &format!("127.0.0.1:{port}"),
+                "--certs-dir",
+            ]);
+            command.args([dir.join("certs"), dir.join("buckets")]);
+            command.envs([
+                ("MINIO_ROOT_USER", KEY),
+                ("MINIO_ROOT_PASSWORD", SECRET),
+                ("MINIO_BROWSER", "off"),
+                ("MINIO_UPDATE", "off"),
+            ]);
             command
         }
         Server::S3sFs => {

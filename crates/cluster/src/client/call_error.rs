@@ -169,6 +169,18 @@ impl CallError {
         }
     }
 
+    /// Returns whether the connection has failed, so that a new one may succeed.
+    pub(crate) const fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::Connect(_)
+                | Self::Io { .. }
+                | Self::Closed { .. }
+                | Self::Timeout { .. }
+                | Self::Every(_)
+        )
+    }
+
     /// Returns whether the response, or its declared length, exceeded the size limit.
     pub(crate) const fn is_too_long(&self) -> bool {
         matches!(

@@ -15,7 +15,7 @@ use sizegate_protocol::wire::Malformed;
 use tokio::time::Instant;
 
 use crate::client::call_error::CallError;
-use crate::client::connection::{Connection, ResponseSize};
+use crate::client::connection::{Announced, Connection};
 use crate::client::rejections::Rejections;
 use crate::client::responses::{self, Metadata};
 use crate::client::sasl;
@@ -150,9 +150,8 @@ impl Link {
         if rejections.is_some_and(|known| known.is_paused(&connection.peer, clock::now())) {
             return Err(connection.closed_at(api));
         }
-        let size = ResponseSize::up_to(MAX_METADATA_BYTES);
         let body = connection
-            .exchange(request, api, version, size, deadline)
+            .exchange(request, api, version, MAX_METADATA_BYTES, deadline)
             .await;
         match (rejections, &body) {
             (Some(rejections), Ok(_)) => rejections.record_answer(&connection.peer),
@@ -177,23 +176,34 @@ impl Link {
         self.metadata(&request, deadline).await
     }
 
-    /// Sends a Fetch request in exactly `version`, and reads the response in place with `parse`.
-    pub(crate) async fn fetch<T>(
+    /// Sends a Fetch request in exactly `version`, and reads the length of its response. [`Link::finish_fetch`] must follow.
+    pub(crate) async fn start_fetch(
         &mut self,
         request: &FetchRequest,
         version: i16,
-        size: ResponseSize,
-        parse: impl FnOnce(&Bytes) -> Result<T, Malformed>,
+        max_bytes: u32,
         deadline: Instant,
-    ) -> Result<T, CallError> {
+    ) -> Result<Announced, CallError> {
         self.reauthenticate_when_due(deadline).await?;
         let api = ApiKey::Fetch;
-        let connection = &mut self.connection;
-        let version = connection.version(api, (version, version))?;
-        let body = connection
-            .exchange(request, api, version, size, deadline)
+        let version = self.connection.version(api, (version, version))?;
+        self.connection
+            .send(request, &[], api, version, max_bytes, deadline)
+            .await
+    }
+
+    /// Reads the response to a Fetch for as long as it keeps arriving, and parses it in place.
+    pub(crate) async fn finish_fetch<T>(
+        &mut self,
+        announced: Announced,
+        expected_bytes: u32,
+        parse: impl FnOnce(&Bytes) -> Result<T, Malformed>,
+    ) -> Result<T, CallError> {
+        let body = self
+            .connection
+            .receive_steadily(announced, expected_bytes)
             .await?;
-        parse(&body).map_err(|what| connection.malformed(api, what, ""))
+        parse(&body).map_err(|what| self.connection.malformed(ApiKey::Fetch, what, ""))
     }
 
     /// Returns whether the listener requires SASL. The link must not have logged in.

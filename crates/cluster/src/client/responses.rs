@@ -42,6 +42,11 @@ pub(crate) fn failure_name(code: i16) -> Option<String> {
     }
 }
 
+/// Converts a response's `throttle_time_ms`.
+pub(crate) fn throttle_time(ms: i32) -> std::time::Duration {
+    std::time::Duration::from_millis(ms.max(0).unsigned_abs().into())
+}
+
 /// Returns whether the broker rejected the version of an ApiVersions request. It then responds in v0 with
 /// `UNSUPPORTED_VERSION`.
 pub(crate) fn is_unsupported_version(body: &[u8]) -> bool {

@@ -35,7 +35,7 @@ use super::encode::{ProducerIdentity, encode, with_identity};
 use super::leader_cache::{LeaderCache, LeaderError};
 use super::record::{QueuedRecord, RecordLocation, WriteError};
 use crate::client::link::Link;
-use crate::client::responses::failure_name;
+use crate::client::responses::{failure_name, throttle_time};
 
 /// The backoff between retries.
 pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
@@ -140,8 +140,8 @@ impl PartitionWriter {
         let (mut is_first_attempt, started) = (true, Instant::now());
         loop {
             let error = match self.attempt(&batch).await {
-                Ok(base_offset) => {
-                    self.acknowledge(batch, base_offset);
+                Ok(first) => {
+                    self.acknowledge(batch, first);
                     return Vec::new();
                 }
                 Err(error) => error,
@@ -190,7 +190,7 @@ impl PartitionWriter {
         }
     }
 
-    fn acknowledge(&mut self, batch: Vec<QueuedRecord>, base_offset: Option<i64>) {
+    fn acknowledge(&mut self, batch: Vec<QueuedRecord>, first: RecordLocation) {
         let encoded = batch.first().and_then(QueuedRecord::batch);
         let records = match encoded.and_then(|encoded| BatchHeader::read(encoded.first()?).ok()) {
             Some(header) => header.records_count,
@@ -202,14 +202,14 @@ impl PartitionWriter {
         self.max_records = self.max_records.saturating_mul(2).min(MAX_BATCH_RECORDS);
         for (delta, queued) in (0..).zip(batch) {
             queued.end(Ok(RecordLocation {
-                partition: self.partition,
-                offset: base_offset.map(|base: i64| base.saturating_add(delta)),
+                offset: first.offset.map(|base: i64| base.saturating_add(delta)),
+                ..first
             }));
         }
     }
 
-    /// Sends the batch once. Returns the offset of its first record, or `None` for a duplicate.
-    async fn attempt(&mut self, batch: &[QueuedRecord]) -> Result<Option<i64>, AttemptError> {
+    /// Sends the batch once. Returns the location of its first record.
+    async fn attempt(&mut self, batch: &[QueuedRecord]) -> Result<RecordLocation, AttemptError> {
         self.connect().await?;
         let identity = self.ensure_producer_id().await?;
         let request = self.request();
@@ -228,7 +228,11 @@ impl PartitionWriter {
             .produce(&request, &records, deadline_in(CALL_TIMEOUT))
             .await
         {
-            Ok(response) => self.read(&response),
+            Ok(response) => Ok(RecordLocation {
+                partition: self.partition,
+                offset: self.read(&response)?,
+                throttle_time: throttle_time(response.throttle_time_ms),
+            }),
             Err(error) => {
                 self.link = None;
                 Err(retriable(error))
@@ -314,6 +318,7 @@ impl PartitionWriter {
             .with_topic_data(vec![topic])
     }
 
+    /// Returns the offset of the batch, or `None` for a duplicate.
     fn read(&mut self, response: &ProduceResponse) -> Result<Option<i64>, AttemptError> {
         let found = response
             .responses

@@ -31,7 +31,8 @@ pub struct NewRecord {
 }
 
 impl NewRecord {
-    pub(super) fn room_bytes(&self) -> usize {
+    /// Returns the memory that the record takes while it waits.
+    pub fn room_bytes(&self) -> usize {
         let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers = self
             .headers
@@ -50,6 +51,8 @@ pub struct RecordLocation {
     pub partition: i32,
     /// The offset, or `None` if the broker only reported the record as a duplicate.
     pub offset: Option<i64>,
+    /// The time for which the broker reads no further request of this connection, because of a quota.
+    pub throttle_time: Duration,
 }
 
 /// The reason why a record was not written.

@@ -1,17 +1,15 @@
 //! Returns the batches of several partitions, one partition after the other, and fetches later partitions along with the
 //! current one.
 //!
-//! A broker fills a response in the order of the request, so later partitions get the room that the current one leaves. Other
-//! leaders are asked at the same time.
-//!
 //! Invariants:
 //! * The position passes an offset only if its batch was returned or the broker reports it as deleted ([`Batches::deleted`]).
 //!   An empty response never ends a partition.
 //! * Reading ahead only adds batches. Any failure is ignored, and is met again when its partition is the current one.
-//! * Nothing more is read ahead while the size of one response is waiting.
+//! * A large batch waits in the socket until it may be held, so that it is downloaded once.
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -23,75 +21,37 @@ use sizegate_protocol::wire::api::STORED_RECORDS_CLIENT_ID;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
+use super::cursor::Cursor;
+use super::plan::{Fetch, Sizes, plan};
+use super::readers::settle;
 use super::response::{FETCH_VERSIONS, FetchedPartition, FetchedTopic};
 use super::{
-    AttemptError, CONSUMER, FETCH_BYTES, INITIAL_BACKOFF, PartitionRange, Position, ReadError,
-    Retries, StoredBatch, TopicReader,
+    AttemptError, CONSUMER, INITIAL_BACKOFF, PartitionRange, Position, ReadError, Retries,
+    StoredBatch, TopicReader,
 };
-use crate::client::connection::ResponseSize;
 use crate::timeouts::REQUEST_TIMEOUT;
 
 /// The allowance for the parts of a Fetch response other than the records.
 const ENVELOPE_BYTES: u32 = 64 << 10;
+/// The size of a batch that every reader may hold, whatever its share is: the brokers' default limit.
+const ORDINARY_BATCH_BYTES: u32 = 1 << 20;
 /// `max_wait_ms` of a Fetch. The requested data exists, so the broker normally does not wait.
 const MAX_WAIT_MS: i32 = 500;
-/// The maximum number of later partitions in one round of requests. Their entries fit into [`ENVELOPE_BYTES`].
-const MAX_PARTITIONS_AHEAD: usize = 512;
-/// The bytes that are asked of each leader other than the current partition's.
-const OTHER_LEADER_BYTES: u32 = 1 << 20;
 
 /// A cursor over the batches of some partitions.
 pub struct Batches<'a> {
-    reader: &'a mut TopicReader,
+    pub(super) reader: &'a mut TopicReader,
     /// The partitions that are not finished. The first is the current one.
     cursors: VecDeque<Cursor>,
     deleted: u64,
-    /// Held for as long as the responses are larger than a fetch.
+    /// The size of the largest batch in this reader's latest response.
+    batch_bytes: Option<u32>,
+    /// Held from a response that is larger than a fetch until the next request.
     large_batch: Option<OwnedSemaphorePermit>,
 }
 
-/// The state of one partition.
-struct Cursor {
-    partition: i32,
-    /// The offsets that remain to be read.
-    offsets: Range<i64>,
-    buffered: VecDeque<StoredBatch>,
-    /// The size of the records that were read ahead, or `None` while a request may still include the partition.
-    ahead_bytes: Option<usize>,
-}
-
-impl Cursor {
-    /// Returns the next buffered batch that is in the range.
-    fn pop(&mut self) -> Option<StoredBatch> {
-        let batch = self.buffered.pop_front()?;
-        if self.offsets.is_empty() || batch.base_offset >= self.offsets.end {
-            self.offsets.start = self.offsets.end;
-            return None;
-        }
-        self.offsets.start = batch.last_offset.saturating_add(1);
-        Some(batch)
-    }
-
-    /// Keeps the batches that were read ahead. They are copied, so that they do not hold their whole response.
-    fn keep_ahead(&mut self, fetched: &FetchedPartition) {
-        self.ahead_bytes = Some(fetched.records_bytes());
-        if fetched.error_code == 0 {
-            let batches = fetched.copied().batches(self.offsets.start);
-            self.buffered = batches.unwrap_or_default();
-        }
-    }
-}
-
-/// One Fetch request.
-struct Fetch {
-    leader: Option<i32>,
-    /// The indexes of its cursors.
-    cursors: Vec<usize>,
-    max_bytes: u32,
-    max_wait_ms: i32,
-    /// The size of the largest batch that is accepted.
-    max_batch_bytes: u32,
-}
+/// A response, with the permission to hold it if it is larger than a fetch.
+type Response = (FetchedTopic, Option<OwnedSemaphorePermit>);
 
 /// The kind of a successful or recoverable Fetch response.
 enum FetchAnswer {
@@ -121,23 +81,13 @@ impl TopicReader {
     /// Returns the batches that contain these offsets, in order. The ranges must be of different partitions.
     pub fn batches(&mut self, ranges: impl IntoIterator<Item = PartitionRange>) -> Batches<'_> {
         let ranges = ranges.into_iter().filter(|it| !it.offsets.is_empty());
-        let cursors = ranges.map(|PartitionRange { partition, offsets }| Cursor {
-            partition,
-            offsets,
-            buffered: VecDeque::new(),
-            ahead_bytes: None,
-        });
         Batches {
-            cursors: cursors.collect(),
+            cursors: ranges.map(Cursor::new).collect(),
             reader: self,
             deleted: 0,
+            batch_bytes: None,
             large_batch: None,
         }
-    }
-
-    /// Returns the bytes that a request asks of all its partitions together.
-    fn response_bytes(&self) -> u32 {
-        self.fetch_bytes.max(FETCH_BYTES.min(self.max_batch_bytes))
     }
 }
 
@@ -155,6 +105,10 @@ impl Batches<'_> {
             }
             let Range { start, end } = cursor.offsets;
             let position = (cursor.partition, start);
+            if let Some((_, FetchAnswer::Throttled)) = answered {
+                // The other readers use the same quota.
+                idle_since = idle_since.max(self.reader.readers.latest_records().at);
+            }
             match answered.take().filter(|(asked, _)| *asked == position) {
                 None => idle_since = Instant::now(),
                 Some((_, answer)) if idle_since.elapsed() >= self.reader.patience => {
@@ -171,6 +125,7 @@ impl Batches<'_> {
                 answered = Some((position, self.fetch(position.0, start).await?));
             }
         }
+        self.large_batch = None;
         Ok(None)
     }
 
@@ -198,19 +153,16 @@ impl Batches<'_> {
     async fn fetch(&mut self, partition: i32, offset: i64) -> Result<FetchAnswer, ReadError> {
         let mut retries = Retries::start();
         loop {
-            let readers = &self.reader.readers;
-            self.large_batch =
-                (self.large_batch.take()).or_else(|| readers.try_admit_large_batch());
-            let was_admitted = self.large_batch.is_some();
-            let error = match self.attempt(partition).await {
+            self.large_batch = None;
+            let error = match self.attempt().await {
                 Ok(response) => match response.partition(partition) {
                     fetched if fetched.error_code != 0 => AttemptError::Code(fetched.error_code),
                     fetched => {
                         self.keep(&fetched, partition, offset)?;
-                        return Ok(if response.is_throttled {
-                            FetchAnswer::Throttled
-                        } else {
+                        return Ok(if response.throttle_time.is_zero() {
                             FetchAnswer::InRange
+                        } else {
+                            FetchAnswer::Throttled
                         });
                     }
                 },
@@ -221,10 +173,6 @@ impl Batches<'_> {
                 AttemptError::Code(OFFSET_OUT_OF_RANGE) => {
                     self.skip_to_log_start(partition).await?;
                     return Ok(FetchAnswer::OutOfRange);
-                }
-                AttemptError::Call(error) if error.is_too_long() && !was_admitted => {
-                    self.large_batch = self.reader.readers.admit_large_batch().await;
-                    retries = Retries::start();
                 }
                 // The batch may be another partition's.
                 AttemptError::Call(error) if error.is_too_long() && self.stop_reading_ahead() => {}
@@ -247,6 +195,12 @@ impl Batches<'_> {
             place: self.reader.place(partition, Some(offset)),
             why: format!("the broker's response does not contain valid record batches ({what})"),
         })?;
+        if let Some(bytes) = batches.iter().map(|batch| batch.bytes.len()).max() {
+            let bytes = *self
+                .batch_bytes
+                .insert(u32::try_from(bytes).unwrap_or(u32::MAX));
+            self.reader.readers.note_records(bytes);
+        }
         if let Some(cursor) = self.cursors.front_mut() {
             cursor.buffered = batches;
         }
@@ -261,114 +215,118 @@ impl Batches<'_> {
     }
 
     /// Sends one round of requests, and keeps what they have read ahead. Returns the response for the current partition.
-    async fn attempt(&mut self, partition: i32) -> Result<FetchedTopic, AttemptError> {
-        let (own, others) = self.plan(partition);
-        let sent = Vec::from_iter(others.iter().map(|fetch| self.send(fetch)));
-        let (response, responses) = join(self.send(&own), join_all(sent)).await;
-        for (fetch, response) in others.iter().zip(&responses) {
-            // The first partition had the whole response to itself, and a failure may concern all of them.
-            let tried = if response.is_ok() { 1 } else { usize::MAX };
-            for index in fetch.cursors.iter().take(tried) {
-                if let Some(cursor) = self.cursors.get_mut(*index) {
-                    cursor.ahead_bytes = Some(0);
-                }
-            }
-        }
-        let usual_bytes = self.reader.response_bytes().saturating_add(ENVELOPE_BYTES) as usize;
-        let all = others.iter().zip(&responses).chain([(&own, &response)]);
-        for (fetch, response) in all.filter_map(|(it, answer)| Some((it, answer.as_ref().ok()?))) {
-            self.reader
-                .received_bytes
-                .increase_by(response.bytes as u64);
-            let later = fetch.cursors.iter().filter(|index| **index > 0);
-            for index in later.filter(|_| response.bytes <= usual_bytes) {
-                let Some(cursor) = self.cursors.get_mut(*index) else {
-                    continue;
-                };
-                let fetched = response.partition(cursor.partition);
-                if fetched.error_code != 0 || fetched.records_bytes() > 0 {
-                    cursor.keep_ahead(&fetched);
-                }
-            }
-        }
-        if response.as_ref().is_ok_and(|it| it.bytes <= usual_bytes) {
-            self.large_batch = None;
-        }
-        response
-    }
-
-    /// Plans the request for the current partition, and those to other leaders.
-    fn plan(&self, partition: i32) -> (Fetch, Vec<Fetch>) {
-        let (reader, response_bytes) = (&*self.reader, self.reader.response_bytes());
-        let mut own = Fetch {
-            leader: reader.leader(partition),
-            cursors: vec![0],
-            max_bytes: response_bytes,
-            max_wait_ms: MAX_WAIT_MS,
-            max_batch_bytes: match self.large_batch {
-                Some(_) => response_bytes.max(reader.max_batch_bytes),
-                None => response_bytes,
-            },
+    async fn attempt(&mut self) -> Result<FetchedTopic, AttemptError> {
+        let (reader, readers) = (&*self.reader, self.reader.readers.clone());
+        let share_bytes = readers
+            .share_bytes()
+            .min(reader.response_bytes)
+            .min(reader.max_batch_bytes);
+        let permit = readers.admit(share_bytes).await;
+        let sizes = Sizes {
+            share_bytes,
+            batch_bytes: self
+                .batch_bytes
+                .unwrap_or_else(|| readers.latest_records().batch_bytes),
         };
-        let later = self.cursors.iter().enumerate().skip(1);
-        let held_bytes: usize = later.clone().filter_map(|(_, it)| it.ahead_bytes).sum();
-        let room_bytes = (response_bytes as usize).saturating_sub(held_bytes);
-        let unread = later.filter(|(_, cursor)| room_bytes > 0 && cursor.ahead_bytes.is_none());
-        let mut others = Vec::<Fetch>::new();
-        for (index, cursor) in unread.take(MAX_PARTITIONS_AHEAD) {
-            let leader = reader.leader(cursor.partition);
-            if own.leader == leader {
-                own.cursors.push(index);
-            } else if let Some(fetch) = others.iter_mut().find(|fetch| fetch.leader == leader) {
-                fetch.cursors.push(index);
-            } else if others.len() < room_bytes.div_euclid(OTHER_LEADER_BYTES as usize) {
-                others.push(Fetch {
-                    leader,
-                    cursors: vec![index],
-                    max_bytes: OTHER_LEADER_BYTES,
-                    max_wait_ms: 0,
-                    max_batch_bytes: response_bytes,
-                });
-            }
+        let (own, others) = plan(&self.cursors, |partition| reader.leader(partition), sizes);
+        let sent = Vec::from_iter(others.iter().map(|fetch| self.send(fetch, sizes)));
+        let (response, responses) = join(self.send(&own, sizes), join_all(sent)).await;
+
+        let answers = responses.iter().chain([&response]).flatten();
+        let throttle_time = answers.map(|(it, _)| it.throttle_time).max();
+        match throttle_time.filter(|time| *time > Duration::ZERO) {
+            Some(time) => permit.throttled(time.min(reader.patience)),
+            None => settle(
+                permit,
+                response.as_ref().err().and_then(AttemptError::call_error),
+            ),
         }
-        (own, others)
+        for (fetch, response) in others.iter().zip(&responses) {
+            self.keep_ahead(fetch, response.as_ref().ok());
+        }
+        let response = response?;
+        self.keep_ahead(&own, Some(&response));
+        self.large_batch = response.1;
+        Ok(response.0)
     }
 
-    async fn send(&self, fetch: &Fetch) -> Result<FetchedTopic, AttemptError> {
-        let reader = &*self.reader;
+    /// Keeps what a request has read of later partitions. After a failure, they are not read ahead any more.
+    fn keep_ahead(&mut self, fetch: &Fetch, response: Option<&Response>) {
+        let bytes = response.map_or(0, |(response, _)| response.bytes);
+        self.reader.received_bytes.increase_by(bytes as u64);
+        for (nth, index) in fetch
+            .cursors
+            .iter()
+            .enumerate()
+            .filter(|(_, index)| **index > 0)
+        {
+            let Some(cursor) = self.cursors.get_mut(*index) else {
+                continue;
+            };
+            match response {
+                None => cursor.ahead_bytes = Some(0),
+                Some((response, None)) if response.throttle_time.is_zero() => {
+                    let fetched = response.partition(cursor.partition);
+                    // The first partition had the whole response to itself.
+                    if nth == 0 || fetched.error_code != 0 || fetched.records_bytes() > 0 {
+                        cursor.keep_ahead(&fetched);
+                    }
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    async fn send(&self, fetch: &Fetch, sizes: Sizes) -> Result<Response, AttemptError> {
+        let (reader, is_current) = (&*self.reader, fetch.cursors.first() == Some(&0));
         let cursors = fetch.cursors.iter().filter_map(|at| self.cursors.get(*at));
         let partitions = Vec::from_iter(cursors.map(|cursor| {
             FetchPartition::default()
                 .with_partition(cursor.partition)
                 .with_current_leader_epoch(-1)
                 .with_fetch_offset(cursor.offsets.start)
-                .with_partition_max_bytes(reader.fetch_bytes.cast_signed())
+                .with_partition_max_bytes(reader.fetch_bytes.min(fetch.max_bytes).cast_signed())
         }));
         let topic = FetchTopic::default()
             .with_topic(reader.topic_name())
             .with_partitions(partitions);
         let request = FetchRequest::default()
             .with_replica_id(CONSUMER)
-            .with_max_wait_ms(fetch.max_wait_ms)
+            .with_max_wait_ms(if is_current { MAX_WAIT_MS } else { 0 })
             .with_min_bytes(1)
             .with_max_bytes(fetch.max_bytes.cast_signed())
             .with_session_id(0)
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
-        let size = ResponseSize {
-            max_bytes: fetch.max_batch_bytes.saturating_add(ENVELOPE_BYTES),
-            expected_bytes: fetch.max_bytes.saturating_add(ENVELOPE_BYTES),
+        let usual_bytes = sizes
+            .share_bytes
+            .max(ORDINARY_BATCH_BYTES)
+            .min(reader.max_batch_bytes);
+        let max_bytes = if is_current {
+            reader.max_batch_bytes
+        } else {
+            usual_bytes
         };
+        let [usual_bytes, max_bytes] =
+            [usual_bytes, max_bytes].map(|it| it.saturating_add(ENVELOPE_BYTES));
         let mut link = reader.link(fetch.leader).await?;
         // Without a common version, the link reports the error.
         let mut versions = FETCH_VERSIONS.rev();
         let version = versions.find(|version| link.supports(ApiKey::Fetch, *version));
         let version = version.unwrap_or(*FETCH_VERSIONS.end());
-        let parse = |body: &_| FetchedTopic::read(body, version);
-        let response = link.fetch(&request, version, size, parse, deadline_in(REQUEST_TIMEOUT));
+        let announced =
+            link.start_fetch(&request, version, max_bytes, deadline_in(REQUEST_TIMEOUT));
+        let announced = announced.await.map_err(AttemptError::Call)?;
+        let mut large_batch = None;
+        if announced.bytes > usual_bytes {
+            large_batch = reader.readers.admit_large_batch().await;
+        }
+        let response = link.finish_fetch(announced, usual_bytes, |body| {
+            FetchedTopic::read(body, version)
+        });
         let response = response.await.map_err(AttemptError::Call)?;
         reader.readers.release(link);
-        Ok(response)
+        Ok((response, large_batch))
     }
 
     /// Handles `OFFSET_OUT_OF_RANGE` by skipping to the log's current start.

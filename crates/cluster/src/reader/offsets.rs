@@ -12,6 +12,7 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::error_code::UNKNOWN_TOPIC_OR_PARTITION;
 use tokio::time::{Instant, sleep};
 
+use super::readers::settle;
 use super::{AttemptError, CONSUMER, INITIAL_BACKOFF, ReadError, Retries, TopicReader};
 use crate::timeouts::REQUEST_TIMEOUT;
 
@@ -19,8 +20,6 @@ use crate::timeouts::REQUEST_TIMEOUT;
 const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
 /// The time in which healthy replicas copy a record.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of leaders that are asked at a time.
-const CONCURRENT_LEADERS: usize = 16;
 
 /// A position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -177,15 +176,13 @@ impl TopicReader {
                 }
             }
             let mut failures = BTreeMap::new();
-            for leaders in Vec::from_iter(by_leader).chunks(CONCURRENT_LEADERS) {
-                let asked = leaders.iter().map(|it| self.ask(it.0, replica, &it.1));
-                for answers in join_all(Vec::from_iter(asked)).await {
-                    for (partition, answer) in answers {
-                        match answer {
-                            Ok(offset) => drop(found.insert(partition, offset)),
-                            Err(error) => drop(failures.insert(partition, error)),
-                        }
-                    }
+            let asked = by_leader
+                .iter()
+                .map(|(leader, wanted)| self.ask(*leader, replica, wanted));
+            for (partition, answer) in join_all(Vec::from_iter(asked)).await.into_iter().flatten() {
+                match answer {
+                    Ok(offset) => drop(found.insert(partition, offset)),
+                    Err(error) => drop(failures.insert(partition, error)),
                 }
             }
             let Some((partition, error)) = failures.pop_first() else {
@@ -221,7 +218,13 @@ impl TopicReader {
             self.readers.release(link);
             Ok(response)
         };
-        let response = match response.await {
+        let permit = self.readers.admit(0).await;
+        let response = response.await;
+        settle(
+            permit,
+            response.as_ref().err().and_then(AttemptError::call_error),
+        );
+        let response = match response {
             Ok(response) => response,
             Err(error) => return Vec::from_iter(wanted.first().map(|(at, _)| (*at, Err(error)))),
         };

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, BatchPrefix, prefix};
@@ -9,6 +10,7 @@ use sizegate_protocol::wire::fetch_response::FetchResponseLayout;
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 
 use super::batch::StoredBatch;
+use crate::client::responses::throttle_time;
 
 /// The versions that return record batches as they are stored (Kafka 0.11) and identify topics by name.
 pub(crate) const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
@@ -18,8 +20,8 @@ pub(crate) const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
 pub(crate) struct FetchedTopic {
     /// The size of the response.
     pub(crate) bytes: usize,
-    /// Whether a quota delays the client's next request.
-    pub(crate) is_throttled: bool,
+    /// The time for which a quota delays the client's next request.
+    pub(crate) throttle_time: Duration,
     error_code: i16,
     /// The error code and the records of each partition.
     partitions: HashMap<i32, (i16, Bytes)>,
@@ -35,7 +37,7 @@ impl FetchedTopic {
         });
         Ok(Self {
             bytes: body.len(),
-            is_throttled: Reader::new(body).int32("throttle_time_ms")? > 0,
+            throttle_time: throttle_time(Reader::new(body).int32("throttle_time_ms")?),
             error_code: layout.error_code,
             partitions: partitions.collect(),
         })

@@ -2,6 +2,7 @@
 
 use sizegate_protocol::codec::Decoders;
 use sizegate_ticket::{OpenBatch, OpenBatchError};
+use tokio::sync::OwnedMutexGuard;
 
 use super::{Batches, PartitionRange, ReadError, StoredBatch, TopicReader};
 
@@ -14,12 +15,14 @@ pub struct ScannedBatch {
     pub opened: Result<OpenBatch, OpenBatchError>,
 }
 
-/// A cursor over the batches of a topic. It includes aborted transactions, and skips control batches.
+/// A cursor over the batches of a topic. It includes aborted transactions, and skips control batches. The other scans
+/// of the same [`Readers`](super::Readers) wait from the time that it returns an opened batch until it is used again or dropped.
 pub struct TopicScan<'a> {
     /// The underlying cursor.
     pub batches: Batches<'a>,
     max_decoded_bytes: u64,
-    decoders: Decoders,
+    /// Held from the opening of a batch until the next fetch.
+    decoders: Option<OwnedMutexGuard<Decoders>>,
 }
 
 impl TopicReader {
@@ -32,7 +35,7 @@ impl TopicReader {
         TopicScan {
             batches: self.batches(ranges),
             max_decoded_bytes,
-            decoders: Decoders::new(),
+            decoders: None,
         }
     }
 }
@@ -43,15 +46,32 @@ impl TopicScan<'_> {
     /// # Errors
     /// See [`ReadError`].
     pub async fn next(&mut self) -> Result<Option<ScannedBatch>, ReadError> {
-        while let Some(stored) = self.batches.next().await? {
-            let opened = OpenBatch::open(&stored.bytes, self.max_decoded_bytes, &mut self.decoders);
-            if !matches!(
-                opened,
-                Err(OpenBatchError::Control | OpenBatchError::NoRecords)
-            ) {
-                return Ok(Some(ScannedBatch { stored, opened }));
+        while let Some(stored) = self.fetch().await? {
+            if let Some(scanned) = self.open(stored).await {
+                return Ok(Some(scanned));
             }
         }
         Ok(None)
+    }
+
+    /// Returns the next batch as it is stored, which may be a control batch.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn fetch(&mut self) -> Result<Option<StoredBatch>, ReadError> {
+        self.decoders = None;
+        self.batches.next().await
+    }
+
+    /// Opens a batch from [`TopicScan::fetch`]. Returns `None` if it has no records.
+    pub async fn open(&mut self, stored: StoredBatch) -> Option<ScannedBatch> {
+        self.decoders = None;
+        let decoders = self
+            .decoders
+            .insert(self.batches.reader.readers.decoders().await);
+        match OpenBatch::open(&stored.bytes, self.max_decoded_bytes, decoders) {
+            Err(OpenBatchError::Control | OpenBatchError::NoRecords) => None,
+            opened => Some(ScannedBatch { stored, opened }),
+        }
     }
 }

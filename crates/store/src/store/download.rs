@@ -61,8 +61,7 @@ impl Store {
                 "the object is too large to hold in memory",
             )
         })?;
-        self.retry_policy
-            .run(0, || self.get_once(&path, expected, map_object.clone()))
+        self.run(0, || self.get_once(&path, expected, map_object.clone()))
             .await
     }
 
@@ -115,7 +114,7 @@ impl Store {
         max_bytes: u64,
     ) -> Result<Option<Bytes>, Failure> {
         let path = self.path(key.key());
-        let read = self.retry_policy.run(0, || async {
+        let read = self.run(0, || async {
             let object = self.start_get(&path).await?;
             let size = usize::try_from(object.meta.size.min(max_bytes)).unwrap_or(0);
             read_body(object, size, &Attempt::current()).await

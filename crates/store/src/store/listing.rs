@@ -29,7 +29,7 @@ impl Store {
         // Resuming an unordered listing (a directory, S3 Express) would skip objects.
         let mut is_ordered = !self.is_local();
         loop {
-            let next = self.retry_policy.run(0, || {
+            let next = self.run(0, || {
                 let objects = open.take().or_else(|| match &last {
                     None => Some(client.list(Some(&prefix))),
                     Some(last) => is_ordered.then(|| client.list_with_offset(Some(&prefix), last)),
@@ -65,13 +65,13 @@ impl Store {
                 .await
                 .map_err(|error| Failure::of(&error))
         };
-        self.retry_policy.run(0, search).await
+        self.run(0, search).await
     }
 
     /// Returns the names of the folders directly below a prefix.
     pub(crate) async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, Failure> {
         let (client, prefix) = (self.client(), self.path(prefix));
-        let listing = self.retry_policy.run(0, || async {
+        let listing = self.run(0, || async {
             let listing = client.list_with_delimiter(Some(&prefix)).await;
             listing.map_err(|error| Failure::of(&error))
         });

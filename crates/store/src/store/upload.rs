@@ -27,6 +27,8 @@ pub(crate) enum Reuse {
     SameBytes,
     /// It has the same size.
     SameSize,
+    /// It has the same size, and is expected to exist.
+    JustRead,
 }
 
 /// One object to be written, across all attempts.
@@ -72,6 +74,20 @@ impl Store {
             .await
     }
 
+    /// Like [`Store::put`], for an object that has just been read intact. It is sent only if it is old, or has gone since.
+    ///
+    /// # Errors
+    /// The object may be older than `renew_after`.
+    pub async fn keep_recent(
+        &self,
+        key: &ObjectKey,
+        object: &Bytes,
+        renew_after: Duration,
+    ) -> Result<PutOutcome, Failure> {
+        self.put_unless(Reuse::JustRead, key, object, renew_after)
+            .await
+    }
+
     /// Writes an object unless one exists that meets `reuse` and is not older than `renew_after`.
     pub(crate) async fn put_unless(
         &self,
@@ -85,16 +101,16 @@ impl Store {
             object,
             renew_after,
             reuse,
-            checks_first: AtomicBool::new(object.len() > MAX_BLIND_PUT_BYTES),
+            checks_first: AtomicBool::new(
+                reuse == Reuse::JustRead || object.len() > MAX_BLIND_PUT_BYTES,
+            ),
         };
         let unobserved_bytes = if self.is_local() {
             object.len()
         } else {
             object.len().min(SOCKET_BUFFER_BYTES)
         };
-        self.retry_policy
-            .run(unobserved_bytes, || self.put_once(&put))
-            .await
+        self.run(unobserved_bytes, || self.put_once(&put)).await
     }
 
     /// Writes an object, whether or not it exists.
@@ -104,7 +120,7 @@ impl Store {
             let written = self.write(&path, object, PutMode::Overwrite).await;
             written.map_err(|error| Failure::of(&error))
         };
-        self.retry_policy.run(object.len(), write).await
+        self.run(object.len(), write).await
     }
 
     /// Writes an object only if the store confirms that it does not exist.
@@ -123,7 +139,7 @@ impl Store {
                 },
             }
         };
-        self.retry_policy.run(object.len(), write).await
+        self.run(object.len(), write).await
     }
 
     async fn put_once(&self, put: &PendingPut<'_>) -> Result<PutOutcome, Failure> {
@@ -185,7 +201,7 @@ impl Store {
         existing: &ObjectMeta,
     ) -> Result<PutOutcome, Failure> {
         if put.may_reuse(existing)
-            && (put.reuse == Reuse::SameSize
+            && (put.reuse != Reuse::SameBytes
                 || unless_transient(self.has_same_bytes(put).await)? == Some(true))
         {
             return Ok(PutOutcome::There);

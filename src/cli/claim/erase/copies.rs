@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use memchr::memmem::Finder;
 use serde::Serialize;
-use sizegate_cluster::{Cluster, TopicSelection};
+use sizegate_cluster::{Cluster, ReadError, TopicSelection};
 use sizegate_config::Mirror;
 use sizegate_policy::findings::{Commands, Comparison};
 use sizegate_protocol::count::Count as _;
@@ -72,6 +72,8 @@ pub(super) struct Copies {
     /// The number of records in the ticket's own topic that reference the object, including the named one. The records of other
     /// topics are copies of these.
     pub originals: u64,
+    /// Whether the ticket's own topic is in this cluster and was not read completely, so that `originals` may be too low.
+    pub is_origin_unread: bool,
     /// The records that have the same value in another object or in Kafka, unless that object is erased.
     pub same_value: Listed<OtherRecord>,
     /// The addresses of the family's other objects that are named after the same digest.
@@ -128,6 +130,12 @@ impl Copies {
         if let Err(why) = search.own_cluster(cluster, own_id, commands).await {
             search.found.unread.push(why);
         }
+        search.found.is_origin_unread = origin.cluster == own_id
+            && !search.found.searched.contains(&origin.topic)
+            && !matches!(
+                cluster.reader(&origin.topic).await,
+                Err(ReadError::NoTopic(_))
+            );
         let mirrors = &context.claim.mirrors;
         for mirror in mirrors {
             if let Err(why) = search.mirror(mirror).await {

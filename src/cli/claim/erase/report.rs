@@ -61,7 +61,7 @@ pub(super) struct ErasureReport<'a> {
     pub before: ObjectState,
     pub copies: Copies,
     pub tombstones: Tombstones,
-    /// Whether the erasure would take the value from another record of its topic, and `--include-shared` is missing.
+    /// Whether the erasure may take the value from another record of its topic, and `--include-shared` is missing.
     pub lacks_consent: bool,
     /// Whether the store is likely to keep deleted objects as old versions.
     pub keeps_versions: bool,
@@ -229,16 +229,23 @@ impl ErasureReport<'_> {
              command again."
                 .to_owned()
         } else if self.lacks_consent {
+            let start = if self.args.apply {
+                "Nothing was erased."
+            } else {
+                "Dry run: nothing was changed."
+            };
+            let topic = &self.verified.location.origin.topic;
+            let holds = if self.copies.is_origin_unread {
+                format!(
+                    "Topic {topic} could not be read completely, so the object may hold the value of other records too. Run \
+                     the command again once it can be read, or use"
+                )
+            } else {
+                let records = counted(self.copies.originals, "record");
+                format!("The object holds the value of {records} of {topic}. Use")
+            };
             format!(
-                "{} The object holds the value of {} of {}. Use --apply with --include-shared to erase the {erased} of all of \
-                 them permanently.",
-                if self.args.apply {
-                    "Nothing was erased."
-                } else {
-                    "Dry run: nothing was changed."
-                },
-                counted(self.copies.originals, "record"),
-                self.verified.location.origin.topic
+                "{start} {holds} --apply with --include-shared to erase the {erased} of all of them permanently."
             )
         } else if self.args.apply {
             format!("The {erased} is erased. Replicas stop serving it within {seconds} seconds.")

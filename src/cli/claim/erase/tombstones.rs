@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde::Serialize;
 use sizegate_cluster::{Cluster, ReadError};
 use sizegate_policy::findings::{AclResource, Commands};
+use sizegate_protocol::batch::{BatchHeader, is_abort_marker};
 
 use super::copies::Copies;
 use crate::cli::claim::read_error;
@@ -62,7 +63,7 @@ impl Tombstones {
         found
     }
 
-    /// Adds the records at these offsets that no record with the same key follows.
+    /// Adds the records at these offsets that no committed record with the same key follows.
     async fn add_latest(
         &mut self,
         cluster: &Cluster,
@@ -77,26 +78,33 @@ impl Tombstones {
             range.offsets.start = offsets.first().copied().unwrap_or(range.offsets.end);
         }
         let mut scan = reader.scan(ranges, MAX_DECODED_BATCH_BYTES);
-        let mut latest = BTreeMap::<i32, HashMap<Vec<u8>, i64>>::new();
-        while let Some(scanned) = scan.next().await? {
-            let partition = scanned.stored.partition;
-            let (Ok(batch), Some(offsets)) = (&scanned.opened, partitions.get(&partition)) else {
+        let mut latest = BTreeMap::<i32, LatestRecords>::new();
+        while let Some(stored) = scan.fetch().await? {
+            let (partition, header) = (stored.partition, BatchHeader::read(&stored.bytes).ok());
+            let transaction = header
+                .filter(|it| it.is_transactional())
+                .map(|it| it.producer_id);
+            let latest = latest.entry(partition).or_default();
+            if header.is_some_and(|it| it.is_control()) {
+                latest.end(transaction, is_abort_marker(&stored.bytes));
+                continue;
+            }
+            let opened = scan.open(stored).await.and_then(|it| it.opened.ok());
+            let (Some(batch), Some(offsets)) = (opened, partitions.get(&partition)) else {
                 continue;
             };
-            let latest = latest.entry(partition).or_default();
             for (_, parts) in batch.parts() {
                 let key = parts.key.clone().and_then(|key| batch.records().get(key));
-                match key.zip(batch.offset(&parts)) {
-                    Some((key, offset)) if offsets.contains(&offset) => {
-                        latest.insert(key.to_vec(), offset)
-                    }
-                    Some((key, _)) => latest.remove(key),
-                    None => None,
-                };
+                if let Some((key, offset)) = key.zip(batch.offset(&parts)) {
+                    latest.add(transaction, key, offset, offsets.contains(&offset));
+                }
             }
         }
-        for (partition, latest) in latest {
-            let latest = BTreeSet::from_iter(latest.into_values()).into_iter();
+        for ((partition, latest), offsets) in latest
+            .into_iter()
+            .filter_map(|it| partitions.get(&it.0).map(|offsets| (it, offsets)))
+        {
+            let latest = latest.among(offsets).into_iter();
             self.needed.extend(latest.map(|offset| Record {
                 topic: topic.to_owned(),
                 partition,
@@ -104,5 +112,55 @@ impl Tombstones {
             }));
         }
         Ok(())
+    }
+}
+
+/// The latest offset of each key of one partition that has an erased record.
+#[derive(Default)]
+struct LatestRecords {
+    /// The latest committed offset of each such key, if there is one yet.
+    committed: HashMap<Vec<u8>, Option<i64>>,
+    /// The latest offsets of these keys in each open transaction, by producer id.
+    open: HashMap<i64, HashMap<Vec<u8>, i64>>,
+}
+
+impl LatestRecords {
+    fn add(&mut self, transaction: Option<i64>, key: &[u8], offset: i64, is_erased: bool) {
+        if is_erased {
+            self.committed.entry(key.to_vec()).or_default();
+        }
+        match (self.committed.get_mut(key), transaction) {
+            (None, _) => {}
+            (Some(latest), None) => *latest = Some(offset).max(*latest),
+            (Some(_), Some(producer)) => drop(
+                self.open
+                    .entry(producer)
+                    .or_default()
+                    .insert(key.to_vec(), offset),
+            ),
+        }
+    }
+
+    fn end(&mut self, transaction: Option<i64>, is_aborted: bool) {
+        let ended = transaction.and_then(|producer| self.open.remove(&producer));
+        for (key, offset) in ended.filter(|_| !is_aborted).into_iter().flatten() {
+            self.add(None, &key, offset, false);
+        }
+    }
+
+    /// Returns those of `offsets` that are their key's latest, or will be if their transaction commits.
+    fn among(&self, offsets: &BTreeSet<i64>) -> BTreeSet<i64> {
+        let open = self.open.values().flatten();
+        let open = open
+            .filter(|(key, offset)| self.committed.get(*key).copied().flatten() < Some(**offset));
+        let latest = self
+            .committed
+            .values()
+            .flatten()
+            .chain(open.map(|(_, offset)| offset));
+        latest
+            .filter(|offset| offsets.contains(offset))
+            .copied()
+            .collect()
     }
 }

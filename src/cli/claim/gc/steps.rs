@@ -15,8 +15,6 @@ use sizegate_ticket::{ObjectKey, StoreKind};
 use crate::cli::claim::ClaimContext;
 use crate::cli::claim::progress::ProgressLine;
 
-/// The number of objects that are moved concurrently.
-const CONCURRENT_MOVES: usize = 16;
 /// The number of failures after which no further moves are started.
 const MAX_FAILURES: usize = 20;
 
@@ -67,7 +65,9 @@ impl Executor<'_> {
         let mut failures = Vec::new();
         let mut done = 0u64;
         loop {
-            while moving.len() < CONCURRENT_MOVES && failures.len() < MAX_FAILURES {
+            while moving.len() < sizegate_store::MAX_COMMAND_REQUESTS
+                && failures.len() < MAX_FAILURES
+            {
                 let Some(planned) = steps.next() else { break };
                 moving.push(async move {
                     let outcome = self.execute(&planned).await;

@@ -10,6 +10,7 @@ use sizegate_cluster::{Cluster, ReadError};
 use sizegate_protocol::count::Count as _;
 use sizegate_store::Failure;
 use sizegate_ticket::{ObjectKey, StoreKind, VerifiedTicket};
+use tokio::sync::Mutex;
 
 use super::{MAX_KEPT, TicketCheck};
 use crate::cli::claim::ClaimContext;
@@ -28,11 +29,39 @@ pub(super) struct RestoredObject {
     pub records: Vec<(i32, i64)>,
 }
 
+/// The keys of the erasure markers in each folder that has been listed. Each cluster that issues tickets has a folder.
+#[derive(Debug, Default)]
+pub(super) struct Markers(Mutex<HashMap<(StoreKind, String), HashSet<String>>>);
+
+impl Markers {
+    /// Returns the time of an object's erasure. Only a marker that the listing shows is read.
+    pub(super) async fn erased_through(
+        &self,
+        context: &ClaimContext<'_>,
+        verified: &VerifiedTicket,
+    ) -> Result<Option<u64>, Failure> {
+        let (store, location) = (context.store_of(verified)?, &verified.location);
+        let marker = location.key.erasure_marker();
+        let (folder, _) = marker.key().rsplit_once('/').unwrap_or_default();
+        let place = (location.store, folder.to_owned());
+        let mut folders = self.0.lock().await;
+        let is_listed = folders.contains_key(&place);
+        let markers = folders.entry(place).or_default();
+        if !is_listed {
+            let listing = store.list(folder, |marker| markers.extend([marker.key]));
+            listing.await?;
+        }
+        if !markers.contains(marker.key()) {
+            return Ok(None);
+        }
+        drop(folders);
+        store.erased_through(&location.key).await
+    }
+}
+
 /// The search for restored objects among the intact tickets of one topic.
 #[derive(Debug, Default)]
 pub(super) struct Restored {
-    /// The keys of the erasure markers in each folder that has been listed. Each cluster that issues tickets has a folder.
-    markers: HashMap<(StoreKind, String), HashSet<String>>,
     pub objects: HashMap<(StoreKind, ObjectKey), RestoredObject>,
     /// The topics of this cluster for which those objects were written.
     origins: BTreeSet<String>,
@@ -42,19 +71,13 @@ pub(super) struct Restored {
 
 impl Restored {
     /// Records a ticket whose object is intact, if an erasure covers the ticket.
-    pub(super) async fn note(
-        &mut self,
-        context: &ClaimContext<'_>,
-        cluster_id: &str,
-        check: &TicketCheck,
-        read_bytes: u64,
-    ) {
+    pub(super) fn note(&mut self, cluster_id: &str, check: &TicketCheck, read_bytes: u64) {
         let VerifiedTicket { ticket, location } = &check.verified;
-        let erased_through_ms = match self.erased_through(context, &check.verified).await {
-            Ok(Some(through_ms)) if ticket.at_ms.unwrap_or(0) <= through_ms => through_ms,
+        let erased_through_ms = match &check.erased_through_ms {
+            Ok(Some(through_ms)) if ticket.at_ms.unwrap_or(0) <= *through_ms => *through_ms,
             Ok(_) => return,
             Err(failure) => {
-                self.failure.get_or_insert(failure);
+                self.failure.get_or_insert_with(|| failure.clone());
                 return;
             }
         };
@@ -68,32 +91,6 @@ impl Restored {
         object.bytes.increase_by(read_bytes);
         if object.records.len() < MAX_KEPT {
             object.records.push((check.partition, check.offset));
-        }
-    }
-
-    /// Returns the time of an object's erasure. Only a marker that the listing shows is read.
-    async fn erased_through(
-        &mut self,
-        context: &ClaimContext<'_>,
-        verified: &VerifiedTicket,
-    ) -> Result<Option<u64>, Failure> {
-        let (store, location) = (context.store_of(verified)?, &verified.location);
-        if let Some(object) = self.objects.get(&(location.store, location.key.clone())) {
-            return Ok(Some(object.erased_through_ms));
-        }
-        let marker = location.key.erasure_marker();
-        let (folder, _) = marker.key().rsplit_once('/').unwrap_or_default();
-        let place = (location.store, folder.to_owned());
-        let is_listed = self.markers.contains_key(&place);
-        let markers = self.markers.entry(place).or_default();
-        if !is_listed {
-            let listing = store.list(folder, |marker| markers.extend([marker.key]));
-            listing.await?;
-        }
-        if markers.contains(marker.key()) {
-            store.erased_through(&location.key).await
-        } else {
-            Ok(None)
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod availability;
 pub(crate) mod broker_ports;
+mod commands;
 pub(crate) mod deploy;
 pub(crate) mod inputs;
 pub(crate) mod memory;

@@ -203,18 +203,33 @@ fn a_flag_lets_a_record_exceed_its_rule_but_not_its_topics_limit() {
 
 #[test]
 fn list_without_a_topic_covers_every_topic_that_a_rule_diverts() {
-    let mut topics = Topics::new(&[]);
-    let prefix = topics.main.name.clone();
+    // The command would also list the default side topics of other tests.
+    let kafka = Kafka::start(LATEST_KAFKA, sizegate_test_support::KafkaOptions::default());
+    let mut topics = Topics {
+        main: kafka.topic("origin", 2, &[]),
+        side: kafka.topic("side", 1, &KEPT),
+    };
+    let (prefix, proxy) = (
+        topics.main.name.clone(),
+        Sizegate::start(&kafka, &topics.rules(LOW)),
+    );
     let list = |topics: &Topics, pattern: &str| {
-        command::sizegate(
-            &["divert", "list", "--output=json"],
-            &topics.yaml(LOW).replace("origin*", pattern),
-        )
+        let rules = topics.rules(LOW).replace("origin*", pattern);
+        let yaml = format!(
+            "cluster: {{bootstrap_servers: ['{}']}}\n{rules}",
+            kafka.bootstrap()
+        );
+        command::sizegate(&["divert", "list", "--output=json"], &yaml)
     };
     assert_eq!(list(&topics, &prefix).code, 0);
-    topics.divert([large(0)]);
-    topics.main = kafka().create_topic(&format!("{prefix}-eu"), 2, 1, &[]);
-    topics.divert([large(1), large(2)]);
+    send(&proxy.node(1), &topics.main, 1, batch([large(0)]).build());
+    topics.main = kafka.create_topic(&format!("{prefix}-eu"), 2, 1, &[]);
+    send(
+        &proxy.node(1),
+        &topics.main,
+        1,
+        batch([large(1), large(2)]).build(),
+    );
     let listed = list(&topics, &format!("{prefix}*"));
     let found = listed.json()["topics"].as_array().unwrap().clone();
     let found = Vec::from_iter(

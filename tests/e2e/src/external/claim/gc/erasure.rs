@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use sizegate_test_support::stores::{Bucket, Server, Store, all_files_below};
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Record, Sizegate, eventually, unique};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Record, Sizegate, batch, eventually, unique};
 
 use super::{
     HANG_TIMEOUT, assert_holds, consume, deploy, digest, in_trash, object_of, read, rules, send,
@@ -16,6 +16,7 @@ use crate::external::claim::deployment::{
     KEYS, assert_mentions, claim, claim_text, cluster, diagnosed, folder_of, set_modified,
 };
 use crate::external::claim::maintenance::gateway;
+use crate::external::gates::batch::Transactions;
 
 /// Returns the topic and offset of each record in a list from the JSON output of `claim erase`.
 fn positions(list: &Value) -> Vec<(&str, i64)> {
@@ -272,4 +273,35 @@ fn erase_reports_old_versions_and_other_copies_of_the_value() {
     send(&proxy.bootstrap(), &topic, record(3));
     let erased = claim_text(&yaml, &["erase", &topic.name, "0", "2", "--apply"], 0);
     assert_mentions(&erased.out, "old versions or soft-deleted copies");
+}
+
+#[test]
+fn only_a_committed_record_replaces_an_erased_one_of_its_key() {
+    let deployment = deploy();
+    let topic = deployment.topic("ref", &[("cleanup.policy", "compact")]);
+    deployment.produce(&topic, "a", 1);
+    let needed = |code| {
+        let erased = claim(
+            &deployment.yaml(),
+            &["erase", &topic.name, "0", "0", "--apply"],
+            code,
+        );
+        erased["tombstones"]["needed"].as_array().unwrap().len()
+    };
+    let mut transactions = Transactions::begin(deployment.proxy(), 9, topic.clone());
+    for commits in [false, true] {
+        assert_eq!(
+            transactions
+                .send(batch([Record::value("new").key("a")]), 1)
+                .code,
+            0
+        );
+        assert_eq!(needed(1), 1, "the transaction is open");
+        let end = deployment.kafka.latest_offset(&topic.name, 0);
+        transactions.end(commits);
+        eventually(HANG_TIMEOUT, "the marker is written", || {
+            (deployment.kafka.latest_offset(&topic.name, 0) > end).then_some(())
+        });
+        assert_eq!(needed((!commits).into()), usize::from(!commits));
+    }
 }

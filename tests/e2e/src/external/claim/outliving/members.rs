@@ -112,7 +112,7 @@ fn a_main_topic_offloads_the_values_that_its_member_can_store_until_the_advice_i
     assert_eq!(send(&observing.bootstrap(), &main, HUGE_BYTES).code, 0);
     assert_mentions(
         &observing.json("/api/v1/refusals")["refusals"][0]["text"],
-        "would refuse",
+        &advice,
     );
     let checked = claim_text(&deployment.yaml(), &["retention-check"], 1);
     assert_mentions(&checked.out, "offloads only records of up to 334,403 bytes");

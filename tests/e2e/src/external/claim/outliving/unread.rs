@@ -58,7 +58,7 @@ fn a_large_record_is_retried_until_the_settings_are_read() {
         );
 
         let patient = producer(&proxy, &topic, OVERSIZED_BYTES).arg("c.message.timeout.ms", 50_000);
-        let (sending, labels) = (patient.spawn(), [("outcome", "refused")]);
+        let (sending, labels) = (patient.spawn(), [("verdict", "refused")]);
         eventually(HANG_TIMEOUT, "librdkafka has retried", || {
             (proxy.metrics().sum("produce_batches_total", &labels) >= 3.0).then_some(())
         });

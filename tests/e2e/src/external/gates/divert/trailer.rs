@@ -9,6 +9,7 @@ fn diverting_a_copy_again_replaces_its_trailer_and_keeps_the_clients_headers() {
     let kafka = Kafka::shared(VERSION);
     let ((main, side), sizegate) = (topics(kafka), Sizegate::start(kafka, RULE));
     let current = [
+        "attempt",
         "sequence",
         "topic_id",
         "topic",
@@ -22,15 +23,16 @@ fn diverting_a_copy_again_replaces_its_trailer_and_keeps_the_clients_headers() {
         "refusal_id",
     ]
     .map(|name| format!("sizegate.{name}"));
-    let (of_0_6_0, of_0_4_0, of_0_3_0) = (&current[1..], &current[2..], &current[2..8]);
-    let incomplete = &current[..7];
+    let (of_0_19_0, of_0_6_0) = (&current[1..], &current[2..]);
+    let (of_0_4_0, of_0_3_0) = (&current[3..], &current[3..9]);
+    let incomplete = &current[..8];
     let current = &current[..];
     let own = &["trace".to_owned()][..];
     // Each case lists the headers that the client sends, and the subset that the copy keeps.
     let cases = [
         (vec![own, current], vec![own]),
         (
-            vec![of_0_3_0, of_0_3_0, of_0_4_0, of_0_6_0, current],
+            vec![of_0_3_0, of_0_3_0, of_0_4_0, of_0_6_0, of_0_19_0, current],
             vec![],
         ),
         (vec![own, current, own, of_0_3_0, own], vec![own, own, own]),

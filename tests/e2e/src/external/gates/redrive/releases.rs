@@ -115,6 +115,38 @@ fn copies_of_0_4_0_return_unless_0_4_0_has_redriven_them() {
 }
 
 #[test]
+fn copies_of_0_19_0_return_without_their_trailer() {
+    let topics = Topics {
+        main: kafka().create_topic("origin-0.19.0", 2, 1, &KEPT),
+        side: kafka().topic("side", 1, &KEPT),
+    };
+    load("0.19.0.bin", &topics.side, 0);
+    // The copies name the id that the topic had on their own broker.
+    let applied = topics.run(
+        "redrive --apply --include-earlier-topic --include-repeats",
+        HIGH,
+        0,
+    );
+    assert_eq!(applied["back"], 3, "{applied}");
+    let stored = topics.stored();
+    assert!(
+        stored
+            .iter()
+            .map(|record| &record["key"])
+            .eq(&["0", "1", "0"])
+    );
+    for record in stored {
+        assert_eq!(record["payload"], "A".repeat(1_500));
+        let headers = record["headers"].as_array().unwrap();
+        assert_eq!(
+            headers[..3],
+            ["trace", "abc", "sizegate.original_timestamp"]
+        );
+        assert_eq!(headers.len(), 6);
+    }
+}
+
+#[test]
 fn equal_copies_of_0_3_0_are_sent_only_on_request() {
     let topics = Topics::new(&[]);
     let copy = |key| {

@@ -264,7 +264,7 @@ fn a_network_that_cannot_be_parsed_is_logged_once_and_the_advised_form_is_applie
         .start();
     let mut ann = connect("127.0.9.2", &proxy.node(1), "ann");
     assert_eq!(write(&mut ann, &topic), Some(0));
-    proxy.log_line(&["WARN", NETWORK, "not applied", "without leading zeros"]);
+    proxy.log_line(&["warn", NETWORK, "not applied", "without leading zeros"]);
 
     deny_ann(&topic, "127.0.9.2/31");
     assert!(ann.is_closed_within(HANG_TIMEOUT));

@@ -81,10 +81,13 @@ fn from_another_host(server: String) -> SocketAddr {
 /// Returns whether kcat on another host lists the cluster within its default timeout of five seconds.
 fn kcat_lists(proxy: &Sizegate) -> bool {
     let address = from_another_host(proxy.bootstrap()).to_string();
-    let output = Command::new("kcat")
-        .args(["-L", "-b", &address])
-        .output()
-        .unwrap();
+    let output = Command::new(sizegate_test_support::programs::script(
+        "install/debian.sh",
+        &["kcat"],
+    ))
+    .args(["-L", "-b", &address])
+    .output()
+    .unwrap();
     output.status.success()
 }
 
@@ -119,7 +122,7 @@ fn an_authorizer_that_cannot_list_delays_nobody_and_a_brief_failure_admits_no_de
     let mut denied = Connection::from_stream(tcp::connect_from("127.0.0.3", proxy.node(1)));
     assert_eq!(write(&mut denied, &topic), Some(0));
     broker.wait_for_failures(2);
-    proxy.log_line(&["WARN", WARNING, "UNKNOWN_SERVER_ERROR", "acl_by_host"]);
+    proxy.log_line(&["warn", WARNING, "UNKNOWN_SERVER_ERROR", "acl_by_host"]);
     assert_eq!(proxy.log().matches(WARNING).count(), 1);
 
     broker.recover();
