@@ -96,7 +96,8 @@ impl RetentionChange<'_> {
         let deletion @ (key, _) = ops.iter().filter(|_| is_bounded).find(is_unknown)?;
         let mut message = Message::default();
         let problem = format!(
-            "the topic holds tickets whose objects expire, and the {key} that it would inherit could not be read from the brokers."
+            "the topic holds tickets whose objects expire, and the {key} that it would inherit could not be \
+             read from the brokers."
         );
         state_violation(&mut message, enforcement, change, &problem);
         let remedy =
@@ -175,8 +176,8 @@ fn fallback_rule<'a>(policy: &'a Policy, topic: &str) -> Option<&'a Rule> {
     policy.holds_tickets(topic).map(|(rule, _)| rule)
 }
 
-/// Builds the refusal for a change that keeps tickets too long, on behalf of the offloading rule. It says that the `inherited` times, which `need`
-/// lacks, must be added to the advised retention.
+/// Builds the refusal for a change that keeps tickets too long, on behalf of the offloading rule. It says that the
+/// `inherited` times, which `need` lacks, must be added to the advised retention.
 fn shortfall_refusal(
     id: String,
     enforcement: Enforcement,

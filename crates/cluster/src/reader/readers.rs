@@ -23,7 +23,8 @@ use crate::control_plane::ControlPlane;
 use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
-/// The sizes of the window, in bytes. It admits one request at its smallest, eight at first, and [`MAX_OPEN_TOPICS`] at its largest.
+/// The sizes of the window, in bytes. It admits one request at its smallest, eight at first, and one for each open topic
+/// at its largest.
 const WINDOW_SIZES: WindowSizes = WindowSizes {
     smallest: 512 << 10,
     first: 4 << 20,

@@ -93,8 +93,8 @@ impl ClaimTopic {
         }))
     }
 
-    /// Returns whether the topic is assumed to be compacted if sizegate may not describe it. Only a topic without a rule is judged by
-    /// its store, because a rule by age then uses the reference store too.
+    /// Returns whether the topic is assumed to be compacted if sizegate may not describe it. Only a topic without a rule is
+    /// judged by its store, because a rule by age then uses the reference store too.
     pub(crate) fn may_be_compacted(&self, is_in_reference_store: impl FnOnce() -> bool) -> bool {
         self.lifetime != Some(Lifetime::Age) && is_in_reference_store()
     }

@@ -1,7 +1,7 @@
 //! Keeps out the clients that a broker would serve only because it sees sizegate's certificate or address.
 //!
-//! Invariant: before a client has passed, only ApiVersions, SASL requests and the tokens of mechanisms that sizegate reads reach the
-//! broker. Another mechanism's raw token cannot be told from a request, so it counts as one.
+//! Invariant: before a client has passed, only ApiVersions, SASL requests and the tokens of mechanisms that sizegate reads
+//! reach the broker. Another mechanism's raw token cannot be told from a request, so it counts as one.
 
 use std::sync::atomic::Ordering::Relaxed;
 

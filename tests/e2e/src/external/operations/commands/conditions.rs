@@ -260,7 +260,7 @@ fn with_topics_that_may_not_be_read() {
 fn with_configs_that_may_not_be_read() {
     check(
         |site| deny(site, "DescribeConfigs on all topics"),
-        Some("DescribeConfigs"),
+        Some(r#"DescribeConfigs|"first_expiry": "unknown""#),
     );
 }
 

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
 use sizegate_test_support::acl::Acl;
-use sizegate_test_support::admin::{fetch_stored, latest_offset, set_quota};
+use sizegate_test_support::admin::set_quota;
 use sizegate_test_support::batch::Batch;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::process::new_dir;
@@ -26,7 +26,7 @@ pub const FALLBACK: &str = "lost";
 const RULES: &str = "\
 rules:
   - {name: orders, topics: [orders], limits: {record_bytes: 16KiB}}
-  - {name: logs, topics: [logs, 'logs-?'], limits: {record_bytes: 8KiB}, action: divert}
+  - {name: logs, topics: ['/logs(-[0-9])?/'], limits: {record_bytes: 8KiB}, action: divert}
   - {name: scans, topics: [scans], action: offload, offload: {above: 8KiB}}
   - {name: archive, topics: [archive], action: offload, offload: {above: 8KiB, lifetime: reference}}
 families:
@@ -82,7 +82,9 @@ impl Site {
         let options = options.with_acls_except_for(&[]).apart([2]);
         let kafka = Kafka::start(
             LATEST_KAFKA,
-            options.property("message.max.bytes", "8000000"),
+            options
+                .property("message.max.bytes", "8000000")
+                .property("replica.fetch.max.bytes", "8000000"),
         );
         let everything = "Describe, DescribeConfigs, Read, Write, Create, Delete and AlterConfigs on all topics, \
                           Describe and DescribeConfigs on the cluster";
@@ -172,7 +174,7 @@ impl Site {
     pub fn lose_and_restore(&self, count: i64) {
         let keys = self.bucket.objects().into_iter().map(|object| object.key);
         let days = std::collections::BTreeSet::from_iter(
-            keys.map(|key| key[..key.rfind('/').unwrap() + 1].to_owned()),
+            keys.map(|key| key[..key.rfind('/').unwrap()].to_owned()),
         );
         for day in &days {
             self.bucket.move_folder(day, &format!("hidden/{day}"));
@@ -182,14 +184,31 @@ impl Site {
         let consumers = direct
             .yaml(&policy[policy.find("rules:").unwrap()..])
             .start();
+        let mut kcat = Command::new(sizegate_test_support::programs::script(
+            "install/debian.sh",
+            &["kcat"],
+        ));
+        kcat.args([
+            "-C",
+            "-e",
+            "-q",
+            "-t",
+            "scans",
+            "-p",
+            "0",
+            "-b",
+            &consumers.bootstrap(),
+        ]);
+        let read = kcat.output().unwrap();
+        assert!(
+            read.status.success() && read.stdout.is_empty(),
+            "{:?}",
+            read.stderr
+        );
         eventually(
             HANG_TIMEOUT,
             "the tickets are in the fallback topic",
-            || {
-                let done = latest_offset(&self.kafka.bootstrap(), FALLBACK, 0);
-                fetch_stored(&consumers.bootstrap(), "scans", 0, 1 << 30);
-                (done == count).then_some(())
-            },
+            || (self.kafka.latest_offset(FALLBACK, 0) == count).then_some(()),
         );
         for day in &days {
             self.bucket.move_folder(&format!("hidden/{day}"), day);

@@ -1,19 +1,21 @@
 //! Tests the proxy and `check --cluster` on brokers that do not list their ACLs, or list too many.
 
-use std::net::{Shutdown, SocketAddr};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 
 use kafka_protocol::messages::{ApiKey, CreateAclsRequest};
 use serde_json::Value;
 use sizegate_test_support::process::new_dir;
-use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, Topic, acl, admin, command,
     eventually, tcp,
 };
 
-use super::{HANG_TIMEOUT, denial, write};
+use super::{HANG_TIMEOUT, denial, guarded, write};
 
 const WARNING: &str = "the ACLs cannot be listed";
 /// `AclPermissionType.ALLOW`
@@ -153,27 +155,39 @@ fn an_authorizer_that_cannot_list_delays_nobody_and_a_brief_failure_admits_no_de
     assert!(!ignoring.log().contains(WARNING));
 }
 
-/// Uses a scripted broker, because a real one that closes or hangs does so for every request.
 #[test]
 fn a_listing_that_is_cut_off_or_hangs_delays_only_the_first_clients() {
-    for step in [Step::Close, Step::Hang] {
-        let hangs = matches!(step, Step::Hang);
-        let broker = Broker::start_with_control_script(
-            &[("orders", 1, 1 << 20)],
-            |_, _| None,
-            move |request, _| {
-                (request.api_key == ApiKey::DescribeAcls as i16).then(|| vec![step.clone()])
-            },
-        );
-        let proxy = Sizegate::builder(&broker.bootstrap()).start();
+    for hangs in [false, true] {
+        let (broker, topic) = (guarded().bootstrap(), guarded().topic("cut-off", 1, &[]));
+        let (listings, server) = (Arc::new(AtomicUsize::new(0)), broker.clone());
+        let counted = Arc::clone(&listings);
+        let relay = tcp::listen(move |client| {
+            let requests = |from: &TcpStream, to: &TcpStream| loop {
+                let frame = tcp::read_frame(from)?;
+                if frame.starts_with(&(ApiKey::DescribeAcls as i16).to_be_bytes()) {
+                    counted.fetch_add(1, SeqCst);
+                    return if hangs {
+                        tcp::read_frame(from).map(drop)
+                    } else {
+                        Ok(())
+                    };
+                }
+                tcp::write_frame(to, &frame)?;
+            };
+            tcp::forward(client, &server, requests, |mut from, mut to| {
+                std::io::copy(&mut from, &mut to).map(drop)
+            })
+        });
+        let proxy = Sizegate::builder(&relay.to_string())
+            .cluster(&format!(
+                "broker_addresses: [{{advertised: '{broker}', connect: '{relay}'}}]"
+            ))
+            .start();
         if hangs {
-            assert_eq!(
-                write_from("127.0.0.2", &proxy, &broker.topic("orders")),
-                Some(0)
-            );
+            assert_eq!(write_from("127.0.0.2", &proxy, &topic), Some(0));
         }
         assert!(kcat_lists(&proxy), "hangs: {hangs}");
-        assert!(broker.control_requests(ApiKey::DescribeAcls) > 0);
+        assert!(listings.load(SeqCst) > 0);
     }
 }
 
