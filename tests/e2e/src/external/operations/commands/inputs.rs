@@ -34,6 +34,8 @@ fn a_throttled_redrive_that_is_killed_and_repeated_stores_at_most_one_record_twi
     eventually(HANG_TIMEOUT, "the quota applies", || {
         (site.records_in(&logs, 12) > 24).then_some(())
     });
+    // Any write that follows a throttled answer is now waiting at the broker.
+    std::thread::sleep(Duration::from_millis(500));
     first.kill().unwrap();
     first.wait().unwrap();
     assert!(site.records_in(&logs, 12) < 48);
@@ -158,5 +160,6 @@ fn a_scan_of_many_small_partitions_on_three_brokers_takes_few_round_trips() {
         (0, &480.into()),
         "{scanned:?}"
     );
-    assert!(trips.load(SeqCst) <= 30, "{trips:?}");
+    println!("{trips:?} trips");
+    assert!(trips.load(SeqCst) <= 30);
 }

@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
     create_topics_request as create, incremental_alter_configs_request as change,
 };
 use sizegate_test_support::client::text;
-use sizegate_test_support::scripted::{Broker, Step};
+use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
 use sizegate_test_support::{Connection, Sizegate, admin, unique};
 
 use super::{PROXY_LOGIN, grant, guarded, logged_in};
@@ -163,7 +163,7 @@ fn a_user_who_may_alter_or_create_but_not_describe_gets_the_explanation_and_noth
 /// Uses a scripted broker, because Apache Kafka offers version 2. Like Kafka, it closes the connection for a version that it lacks.
 #[test]
 fn a_service_without_create_topics_version_2_still_gives_the_refusal() {
-    let broker = Broker::start(&[], |request, _| {
+    let script = |request: &Request, _: &Cluster| {
         (request.api_key == ApiKey::CreateTopics as i16).then(|| {
             if request.version < 3 {
                 return vec![Step::Close];
@@ -174,7 +174,9 @@ fn a_service_without_create_topics_version_2_still_gives_the_refusal() {
                 &CreateTopicsResponse::default().with_topics(valid.collect()),
             ))]
         })
-    });
+    };
+    // sizegate asks for the client's permission under a client id of its own.
+    let broker = Broker::start_with_control_script(&[], script, script);
     let proxy = Sizegate::builder(&broker.bootstrap()).yaml(RULES).start();
     let (code, message) = raise(&mut Connection::open(proxy.node(1)), Api::Create, "orders");
     assert!(
