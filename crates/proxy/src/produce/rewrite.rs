@@ -30,7 +30,7 @@ pub use self::divert::fuzzing;
 pub(super) use self::offload::select_values;
 pub(super) use self::offload::verify;
 use self::plan::{Effect, Job, Obstacle};
-use self::settings::{Settings, await_families};
+use self::settings::Settings;
 use super::deadline::{after, deadline};
 use super::evaluate::{NO_MEMORY, UNAUTHORIZED};
 use super::permissions::Permissions;
@@ -84,7 +84,8 @@ impl Rewriter {
             offload::confirm_cluster(&self.shared, offloaded.node_id, deadline).await;
             // A dry run has its families from the start.
             if self.permissions.is_some() {
-                await_families(&self.shared, deadline).await;
+                let _ =
+                    tokio::time::timeout_at(deadline.into(), self.shared.await_families()).await;
             }
         }
         let settings = Settings::read(&self.shared, &batches, deadline).await;

@@ -3,7 +3,11 @@
 //! Invariant: before a client has passed, only ApiVersions, SASL requests and the tokens of mechanisms that sizegate reads
 //! reach the broker. Another mechanism's raw token cannot be told from a request, so it counts as one.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{OptionFuture, join};
 
 use super::state::State;
 use crate::connection::link::Link;
@@ -15,7 +19,7 @@ pub(super) enum Screening {
     /// The client has sent no request that needs a login.
     #[default]
     Pending,
-    /// The first such request has waited for the ACLs.
+    /// The first such request has waited for the control plane.
     Waited,
     Passed,
 }
@@ -27,15 +31,11 @@ impl Screening {
         if *self == Self::Passed {
             return Ok(None);
         }
-        let ctx = &link.ctx;
         if *self == Self::Pending
-            && let Some(wait) = ctx
-                .shared
-                .cluster
-                .first_host_denials(ctx.client.address.ip(), link.upstream.is_open())
+            && let Some(wait) = first_wait(link)
         {
             *self = Self::Waited;
-            return Ok(Some(State::AwaitingAcls(Box::pin(wait))));
+            return Ok(Some(wait));
         }
         check(link)?;
         *self = Self::Passed;
@@ -50,6 +50,21 @@ impl Screening {
             Ok(())
         }
     }
+}
+
+/// Waits for what a new replica has yet to learn: the ACLs, and the declared families, whose members inherit their rules.
+fn first_wait(link: &Link) -> Option<State> {
+    let (shared, address) = (&link.ctx.shared, link.ctx.client.address.ip());
+    let acls = shared
+        .cluster
+        .first_host_denials(address, link.upstream.is_open());
+    let needs_families = shared.expects_families() && shared.policy.load().names_families();
+    let shared = needs_families.then(|| Arc::clone(shared));
+    let families = shared.map(|shared| async move { shared.await_families().await });
+    (acls.is_some() || families.is_some()).then(|| {
+        let both = join(OptionFuture::from(acls), OptionFuture::from(families));
+        State::AwaitingCluster(Box::pin(both.map(drop)))
+    })
 }
 
 fn check(link: &Link) -> Result<(), Close> {

@@ -11,7 +11,7 @@ use crate::produce::{OversizedFrame, StreamedProduce, UnbufferedProduce};
 /// The position of the request side in the client's byte stream.
 ///
 /// ```text
-/// Head ◄─► AwaitingAcls, AwaitingLogin, AwaitingQueue
+/// Head ◄─► AwaitingCluster, AwaitingLogin, AwaitingQueue
 ///  ├─ plan: Stream ───► Passing ─────────────────────────────────────────────────► Head
 ///  ├─ plan: Discard ──► Discarding ──────────────────────────────────────────────► Head
 ///  └─ plan: Buffer ───► Peeking ─┬─ the batch headers pass ─────► Passing ───────► Head
@@ -32,8 +32,8 @@ pub(super) enum State {
         /// The time at which an incomplete head was first seen.
         since: Option<Instant>,
     },
-    /// The control plane is reading the ACLs that deny hosts for the first time.
-    AwaitingAcls(Pin<Box<dyn Future<Output = ()> + Send>>),
+    /// The control plane is reading the ACLs that deny hosts, or the declared families, for the first time.
+    AwaitingCluster(Pin<Box<dyn Future<Output = ()> + Send>>),
     /// A probe will show whether the broker has accepted the client's login, and whether it is the right broker.
     AwaitingLogin,
     /// The broker has not answered the last SASL message.
@@ -103,7 +103,7 @@ impl State {
     pub(super) const fn is_blocked(&self) -> bool {
         matches!(
             self,
-            Self::AwaitingAcls(_)
+            Self::AwaitingCluster(_)
                 | Self::AwaitingLogin
                 | Self::AwaitingSasl
                 | Self::AwaitingQueue

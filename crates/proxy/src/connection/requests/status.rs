@@ -30,7 +30,7 @@ impl Requests {
         self.turns.is_waiting()
             || matches!(
                 self.state,
-                State::AwaitingMemory { .. } | State::AwaitingAcls(_) | State::AwaitingHandler
+                State::AwaitingMemory { .. } | State::AwaitingCluster(_) | State::AwaitingHandler
             )
     }
 

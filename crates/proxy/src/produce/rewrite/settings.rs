@@ -22,8 +22,6 @@ use crate::shared::Shared;
 const MAX_SETTINGS_AGE: Duration = Duration::from_secs(1);
 /// The longest wait for settings that are cached, and that allow the rewrite.
 const MAX_RECHECK_WAIT: Duration = Duration::from_millis(250);
-/// The longest wait for the families of a replica that has just started. It has them 100 ms after its first refresh.
-const MAX_FAMILIES_WAIT: Duration = Duration::from_secs(2);
 
 /// The settings that one request has read.
 pub(super) struct Settings {
@@ -33,17 +31,6 @@ pub(super) struct Settings {
     began: Instant,
     /// The topics about which a broker has answered.
     found: BTreeMap<Arc<str>, Lookup>,
-}
-
-/// Waits until a new replica knows its families. Without them, it would refuse a dead letter like any other record.
-pub(super) async fn await_families(shared: &Shared, deadline: Instant) {
-    if !shared.grouped.initialized()
-        && shared.policy.load().looks_for_families()
-        && shared.cluster.status().error.is_none()
-    {
-        let deadline = deadline.min(after(MAX_FAMILIES_WAIT));
-        let _ = timeout_at(deadline.into(), shared.grouped.wait()).await;
-    }
 }
 
 impl Settings {

@@ -29,7 +29,9 @@ fn every_property_holds_with_long_retentions() {
         "an outliving member offloaded by age",
     ];
     let outcomes = [&MESSAGES.map(|(outcome, _)| outcome)[..], &others].concat();
-    check_seeds(generate_lifetimes, SEEDS, &outcomes);
+    // In the extra seeds, a member that inherits its rule gets a large record before the replica has its families.
+    let seeds = SEEDS.chain([1_799_176_533, 1_799_176_676]);
+    check_seeds(generate_lifetimes, seeds, &outcomes);
 }
 
 /// Returns the outcomes of the rule on retention that occurred in a run.

@@ -77,12 +77,7 @@ const FILLED_TOPICS: [&str; 5] = ["orders", "logs", "logs.oversized", "scans", "
 
 fn filled() -> Site {
     let site = Site::start(Server::S3sFs);
-    // Small limits keep the probe short.
-    let orders = site
-        .kafka
-        .create_topic("orders", 2, 1, &[("max.message.bytes", "100000")]);
-    site.topic("orders-dlt", 1);
-    site.send_values(&orders, 2, 20, 10_000);
+    site.send_values(&site.orders, 2, 20, 10_000);
     site.send_values(&site.diverting_topic("logs", 2), 2, 4, 20_000);
     site.send_values(&site.topic("scans", 2), 2, 24, 20_000);
     site.lose_and_restore(12);

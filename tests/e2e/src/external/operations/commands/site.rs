@@ -64,6 +64,7 @@ impl Output {
 pub struct Site {
     pub kafka: Kafka,
     pub proxy: Sizegate,
+    pub orders: Topic,
     pub bucket: Bucket,
     pub reference: Store,
     /// The commands' links to the first broker and to the bucket.
@@ -92,6 +93,9 @@ impl Site {
             acl.create(&kafka);
         }
         kafka.create_topic(FALLBACK, 1, 1, &[]);
+        // The proxy must know this family from its start. Small limits keep a probe short.
+        let orders = kafka.create_topic("orders", 2, 1, &[("max.message.bytes", "100000")]);
+        kafka.create_topic("orders-dlt", 1, 1, &[]);
         let (bucket, reference, dir) = (Bucket::new(server), Store::folder(), new_dir("commands"));
         let (store_link, linked) = bucket.behind_link();
         let policy = |store: &str| {
@@ -121,6 +125,7 @@ impl Site {
         Self {
             kafka,
             proxy,
+            orders,
             bucket,
             reference,
             broker_link,
