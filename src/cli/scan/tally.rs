@@ -317,9 +317,13 @@ impl TopicTally {
             .or_default();
         found.batches.increment();
         found.limit_bytes = limit_bytes.or(found.limit_bytes);
-        if found.examples.len() < self.max_examples {
-            found.examples.push(example);
-        }
+        // Workers can add their chunks to a tally in any order.
+        let is_earlier = |other: &Example| {
+            (other.partition, other.offset) <= (example.partition, example.offset)
+        };
+        let position = found.examples.partition_point(is_earlier);
+        found.examples.insert(position, example);
+        found.examples.truncate(self.max_examples);
         found
     }
 

@@ -210,7 +210,7 @@ fn verify_shows_its_progress_on_a_terminal() {
         topic.name
     );
     let proxy = Sizegate::start(kafka, &claims);
-    for n in 0..12 {
+    for n in 0..40 {
         let sent = batch([Record::random(70_000, 800 + n)]).build();
         produce(&proxy, &[Part::new(&topic, sent)]);
     }
@@ -222,7 +222,7 @@ fn verify_shows_its_progress_on_a_terminal() {
         kafka.bootstrap()
     );
     std::fs::write(&file, yaml).unwrap();
-    // `verify` reads eight objects at a time and each read takes a second, so a progress update is due at the ninth ticket.
+    // `verify` starts up to 32 reads and each takes a second, so a progress update is due at the 33rd ticket.
     let output = std::process::Command::new(sizegate_test_support::toolchain::installed("python3"))
         .args([
             "-c",
@@ -236,7 +236,7 @@ fn verify_shows_its_progress_on_a_terminal() {
     let out = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{out}");
     let said = format!("\r{}-0 at offset ", topic.name);
-    assert!(out.contains(&said) && out.contains(" of 12"), "{out}");
+    assert!(out.contains(&said) && out.contains(" of 40"), "{out}");
     let (_, table) = out.rsplit_once('\r').unwrap();
     assert!(
         out.contains("intact") && !table.contains("at offset"),
