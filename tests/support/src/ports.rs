@@ -5,6 +5,7 @@
 //! meantime. To prevent this, ports are reserved in blocks. A test process locks a block by listening on the block's first
 //! port until it exits.
 
+use std::collections::VecDeque;
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::net::TcpListener;
@@ -19,6 +20,9 @@ const RANGE: Range<u16> = 20_000..30_976;
 const BLOCK: u16 = 33;
 /// The number of random blocks to try before concluding that none is free.
 const MAX_ATTEMPTS: usize = 10_000;
+/// The number of later leases that must end before a lease's ports are used again. A test may rely on the silence of a proxy that
+/// it has dropped, and its clients may still be reconnecting.
+const QUARANTINED_LEASES: usize = 300;
 
 struct Block {
     ports: Range<u16>,
@@ -47,6 +51,39 @@ pub fn free_ports(count: u16) -> u16 {
         }
         let found = (0..MAX_ATTEMPTS).find_map(|_| try_lock_block());
         blocks.push(found.expect("a free block of ports"));
+    }
+}
+
+/// The ports of ended leases, oldest first.
+static RETURNED: Mutex<VecDeque<Range<u16>>> = Mutex::new(VecDeque::new());
+
+/// Consecutive ports that are reserved until this value is dropped. One process starts more proxies than the range has room for.
+pub struct Lease(Range<u16>);
+
+impl Lease {
+    /// Reserves `count` consecutive free ports.
+    pub fn new(count: u16) -> Self {
+        let mut returned = super::lock(&RETURNED);
+        while returned.len() > QUARANTINED_LEASES
+            && let Some(ports) = returned.pop_front()
+        {
+            if ports.len() == usize::from(count) && ports.clone().all(is_free) {
+                return Self(ports);
+            }
+        }
+        let first = free_ports(count);
+        Self(first..first + count)
+    }
+
+    /// Returns the first port.
+    pub fn first(&self) -> u16 {
+        self.0.start
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        super::lock(&RETURNED).push_back(self.0.clone());
     }
 }
 

@@ -83,7 +83,7 @@ fn build_if_needed(directory: &Path) {
 pub struct Sizegate {
     process: Supervised,
     command: Command,
-    first_port: u16,
+    ports: ports::Lease,
     admin: SocketAddr,
 }
 
@@ -128,12 +128,12 @@ impl Sizegate {
 
     /// Returns the bootstrap address for clients.
     pub fn bootstrap(&self) -> String {
-        format!("127.0.0.1:{}", self.first_port)
+        format!("127.0.0.1:{}", self.ports.first())
     }
 
     /// Returns the proxy's address for the broker with this node id.
     pub fn node(&self, id: i32) -> String {
-        format!("127.0.0.1:{}", self.first_port + id as u16)
+        format!("127.0.0.1:{}", self.ports.first() + id as u16)
     }
 
     /// Returns the admin server's address.
@@ -295,7 +295,8 @@ impl Builder {
 
     /// Starts sizegate without waiting until it is ready.
     pub fn start_unready(self) -> Sizegate {
-        let first_port = ports::free_ports(NODE_PORTS + 2);
+        let ports = ports::Lease::new(NODE_PORTS + 2);
+        let first_port = ports.first();
         let admin_port = first_port + NODE_PORTS + 1;
         let ip = self.bind_ip;
         let servers: Vec<&str> = self.bootstrap.split(',').collect();
@@ -349,7 +350,7 @@ impl Builder {
         Sizegate {
             process: Supervised::spawn(&command, &dir),
             command,
-            first_port,
+            ports,
             admin: SocketAddr::from(([127, 0, 0, 1], admin_port)),
         }
     }

@@ -88,7 +88,8 @@ fn a_missing_last_offset_is_explained_and_affects_only_its_own_topic() {
 fn check_samples_16_mib_of_the_topics_that_probably_hold_no_tickets_and_counts_the_rest() {
     const BATCH_BYTES: usize = 500_000;
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
-    let topics: Vec<Topic> = (0..40)
+    // One batch of each topic is more than the limit and the batches in flight together.
+    let topics: Vec<Topic> = (0..48)
         .map(|n| kafka.create_topic(&format!("t{n}"), 1, 1, &[]))
         .collect();
     let mut connection = Connection::open(kafka.bootstrap());
@@ -111,6 +112,6 @@ fn check_samples_16_mib_of_the_topics_that_probably_hold_no_tickets_and_counts_t
     );
     assert_mentions(
         &checked["advice"],
-        " of the 40 topics with a rule were not sampled",
+        " of the 48 topics with a rule were not sampled",
     );
 }
