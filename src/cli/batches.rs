@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use sizegate_cluster::{Cluster, PartitionRange, ReadError, Readers, TopicReader, TopicScan};
-use sizegate_policy::findings::{AclResource, Commands};
+use sizegate_policy::commands::{AclResource, Commands};
 use sizegate_ticket::{OpenBatch, OpenBatchError};
 
 use super::output::read_error;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use sizegate_cluster::ReadError;
-use sizegate_policy::findings::Commands;
+use sizegate_policy::commands::Commands;
 
 use super::check::Format;
 use super::{FAILED, FINDINGS, FINE, print, print_with};
@@ -53,7 +53,7 @@ pub(super) fn show(output: Format, outcome: &CommandOutput<impl Serialize>) -> E
 pub(super) fn read_error(error: &ReadError, commands: &Commands) -> String {
     match error {
         ReadError::Forbidden(topic) => {
-            let topic = sizegate_policy::findings::AclResource::Topic(topic);
+            let topic = sizegate_policy::commands::AclResource::Topic(topic);
             format!(
                 "{error}. Grant: {}",
                 commands.allow(&["Describe", "Read"], topic)

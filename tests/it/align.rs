@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_cluster::TopicSelection;
-use sizegate_policy::findings::Commands;
+use sizegate_policy::commands::Commands;
 use sizegate_test_support::scripted;
 use sizegate_test_support::scripted::{Broker, Step};
 

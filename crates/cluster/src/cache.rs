@@ -4,4 +4,3 @@ pub(crate) mod limits;
 pub(crate) mod node;
 pub(crate) mod registry;
 pub(crate) mod topic;
-pub(crate) mod topic_configs;

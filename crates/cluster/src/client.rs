@@ -10,6 +10,7 @@ pub(crate) mod rejections;
 pub(crate) mod responses;
 pub(crate) mod sasl;
 pub(crate) mod scram;
+pub(crate) mod settings;
 pub(crate) mod shape;
 
 /// The source of a config that is set on its topic (`ConfigSource.TOPIC_CONFIG`).

@@ -151,6 +151,11 @@ impl Families {
         at.filter_map(|at| self.families.get(*at))
     }
 
+    /// Returns whether `topic` is the main topic or a member of a family.
+    pub fn contains(&self, topic: &str) -> bool {
+        self.of_main(topic).is_some() || self.of_member(topic).next().is_some()
+    }
+
     /// Returns the topics of every family that is connected to `topic`, directly or through shared topics.
     pub fn relatives(&self, topic: &str) -> Vec<Arc<str>> {
         let (mut found, mut unvisited) = (BTreeSet::new(), vec![topic]);

@@ -75,10 +75,11 @@ impl TopicHandle {
         &self,
         framework: Option<sizegate_policy::Framework>,
     ) -> bool {
-        let cleanup = self.known.as_ref().and_then(|known| known.cleanup());
         sizegate_policy::is_diverting_advisable(
             &self.name,
-            cleanup.is_some_and(|cleanup| cleanup.compacts),
+            self.known
+                .as_ref()
+                .is_some_and(|known| known.settings().is_compacted()),
             framework,
         )
     }
@@ -114,7 +115,7 @@ impl TopicHandle {
 
     /// Returns whichever of `max.message.bytes` and `segment.bytes` is not the topic's limit `own`, as last read.
     pub(crate) fn limit_behind(&self, own: LearnedBatchLimit) -> Option<LearnedBatchLimit> {
-        let mut limits = self.known.as_ref()?.learned()?;
+        let mut limits = Arc::unwrap_or_clone(self.known.as_ref()?.learned()?);
         match own.source {
             LimitSource::Segment => limits.segment_bytes = None,
             _ => limits.max_message_bytes = None,

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use sizegate_policy::facts::UnreadFact;
+use sizegate_policy::findings::Comparison;
 use sizegate_policy::findings::claims::holders;
-use sizegate_policy::findings::{Comparison, UnreadFact};
 
 use crate::cli::hidden;
 

@@ -11,8 +11,10 @@ use sizegate_config::families::Families;
 use sizegate_config::patterns::MAIN;
 use sizegate_config::{ClaimCheck, Redeem, TopicPattern};
 use sizegate_policy::ClaimRules;
+use sizegate_policy::commands::{AclResource, Commands};
+use sizegate_policy::facts::ClusterFacts;
+use sizegate_policy::findings::Comparison;
 use sizegate_policy::findings::claims::{fallback_names, redeem_settings};
-use sizegate_policy::findings::{AclResource, ClusterFacts, Commands, Comparison};
 use sizegate_ticket::Origin;
 
 use super::doubt::Doubt;

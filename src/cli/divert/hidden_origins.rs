@@ -3,7 +3,9 @@
 use std::slice;
 
 use serde::Serialize;
-use sizegate_policy::findings::{Commands, Comparison, UnreadFact};
+use sizegate_policy::commands::Commands;
+use sizegate_policy::facts::UnreadFact;
+use sizegate_policy::findings::Comparison;
 use sizegate_protocol::text::counted;
 
 use super::selection::Selection;

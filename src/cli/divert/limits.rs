@@ -100,7 +100,7 @@ pub(super) fn needed_limits(
     let record_bytes = open.records().len() as u64;
     let decompressed = comparison
         .topic(topic)
-        .and_then(|facts| facts.max_decompressed_message_bytes.as_ref());
+        .and_then(|facts| facts.max_decompressed_message_bytes());
     if open.encoding().codec() != Codec::None
         && decompressed.is_some_and(|limit| limit.value() < record_bytes)
     {
@@ -130,8 +130,8 @@ pub(super) fn needed_limits(
 fn at_broker(comparison: &Comparison<'_>, topic: &str, batch_bytes: u64) -> Vec<NeededLimit> {
     let settings = comparison.topic(topic).into_iter().flat_map(|facts| {
         [
-            (MAX_MESSAGE_BYTES, &facts.max_message_bytes),
-            (SEGMENT_BYTES, &facts.segment_bytes),
+            (MAX_MESSAGE_BYTES, facts.max_message_bytes()),
+            (SEGMENT_BYTES, facts.segment_bytes()),
         ]
     });
     settings

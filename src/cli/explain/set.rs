@@ -5,17 +5,11 @@ use std::process::ExitCode;
 use serde_json::json;
 use sizegate_cluster::Cluster;
 use sizegate_config::Config;
-use sizegate_policy::families::opening;
-use sizegate_policy::families::opening::TopicChange;
-use sizegate_policy::findings::{ClusterFacts, Commands, UnreadFact};
-use sizegate_policy::lifetime::RetentionKey;
-use sizegate_policy::retention_gate::{self, RetentionChange};
+use sizegate_policy::commands::Commands;
+use sizegate_policy::config_gate::{Entry, RetentionKey, Review, governs_retention};
+use sizegate_policy::facts::{ClusterFacts, UnreadFact};
 use sizegate_policy::topic_config::ConfigOp;
-use sizegate_policy::{
-    ConfigChange, ConfigRequestKind, Enforcement, GovernedKey, Policy, Refusal, findings,
-    topic_config,
-};
-use sizegate_protocol::vocabulary::Action;
+use sizegate_policy::{ClientRules, ConfigChange, ConfigRequestKind, GovernedKey, Policy};
 
 use super::ExplainArgs;
 use super::source::{self, Failure};
@@ -91,7 +85,15 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
         .filter_map(|(key, op)| Some((RetentionKey::from_label(key)?, op.clone())))
         .collect();
     let policy = compile(config, facts, &change).map_err(|error| Failure::Other(FAILED, error))?;
-    let mut outcome = judge(&policy, facts, &change, &retention_ops);
+    let mut outcome = judge(
+        &policy,
+        facts,
+        Entry {
+            change,
+            underneath: None,
+            retention_ops,
+        },
+    );
     let by_broker = match ops.iter().find_map(|(key, op)| invalid_value(key, op)) {
         None if outcome.verdict != Outcome::Refused => ask_broker(args, config, &ops, is_new),
         known => Ok(known),
@@ -118,7 +120,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
             "no configuration was loaded, so sizegate's rules were not checked; add --config FILE",
         );
     }
-    let governs_retention = retention_gate::is_governed(&policy, topic);
+    let governs_retention = governs_retention(&policy, topic);
     let ungoverned: Vec<&str> = ops
         .iter()
         .map(|(key, _)| key.as_str())
@@ -242,101 +244,24 @@ fn compile(config: &Config, facts: &ClusterFacts, change: &ConfigChange) -> Resu
         .unwrap_or(policy))
 }
 
-/// Returns the first refusal, or else the first objection that is only observed.
-fn judge(
-    policy: &Policy,
-    facts: &ClusterFacts,
-    change: &ConfigChange,
-    retention_ops: &[(RetentionKey, ConfigOp)],
-) -> ConfigVerdict {
-    let sizes = judge_sizes(policy, facts, change);
-    match (
-        sizes.verdict,
-        judge_retention(policy, facts, change, retention_ops),
-    ) {
-        (Outcome::Passes, Some(retention)) => retention,
-        (Outcome::Observed, Some(retention)) if retention.verdict == Outcome::Refused => retention,
-        _ => sizes,
-    }
-}
-
-/// Returns the objection to a change that would retain tickets longer than their objects.
-fn judge_retention(
-    policy: &Policy,
-    facts: &ClusterFacts,
-    change: &ConfigChange,
-    ops: &[(RetentionKey, ConfigOp)],
-) -> Option<ConfigVerdict> {
-    let cluster = Some(facts);
-    let retention = RetentionChange {
-        change,
-        ops,
-        cluster,
+/// Returns the verdict of the `config` gate on a request with this one entry.
+fn judge(policy: &Policy, facts: &ClusterFacts, entry: Entry) -> ConfigVerdict {
+    let review = Review {
+        policy,
+        related: policy,
+        client: &ClientRules::default(),
+        cluster: Some(facts),
+        entries: &[(0, entry)].into(),
+        next_id: &String::new,
     };
-    let enforcement = if policy.observes() {
-        Enforcement::Observed
-    } else {
-        Enforcement::Refused
-    };
-    let refusal = retention.review(policy, enforcement, String::new)?;
-    Some(outcome(policy.observes(), &refusal))
-}
-
-/// Checks a change against the rule's `topic_config` and the topic's families.
-fn judge_sizes(policy: &Policy, facts: &ClusterFacts, change: &ConfigChange) -> ConfigVerdict {
-    let rule = policy.rule_for(&change.name);
-    let observes = policy.observes() || rule.is_some_and(|rule| rule.action == Action::Observe);
-    let enforcement = if observes {
-        Enforcement::Observed
-    } else {
-        Enforcement::Refused
-    };
-    let known = findings::governed::configs_before_change(change, facts);
-    let refusal = rule.and_then(|rule| {
-        let breaches = topic_config::breaches(change, rule.topic_config.as_ref()?, Some(&known));
-        topic_config::refusal(String::new(), enforcement, change, &breaches, rule)
-    });
-    if let Some(refusal) = refusal {
-        return outcome(observes, &refusal);
-    }
-    let steps: Vec<TopicChange> = findings::governed::topic_change(change, facts)
-        .filter(|_| policy.names_families())
-        .into_iter()
-        .collect();
-    let in_force = |topic: &str| facts.topic(topic).map(findings::governed::in_force);
-    let verdict = opening::judge(policy, &steps, &in_force);
-    let headroom = policy.families().headroom_bytes();
-    for (found, is_warning) in [(&verdict.refused, false), (&verdict.warned, true)] {
-        for (at, opened) in found {
-            let Some(step) = steps.get(*at) else { continue };
-            let is_observed = observes || is_warning;
-            let enforcement = if is_observed {
-                Enforcement::Observed
-            } else {
-                Enforcement::Refused
-            };
-            let refusal =
-                opening::refusal(String::new(), enforcement, change, step, opened, headroom);
-            if let Some(refusal) = refusal {
-                return outcome(is_observed, &refusal);
-            }
-        }
-    }
+    let objection = review.find().0.remove(&0);
     ConfigVerdict {
-        verdict: Outcome::Passes,
-        text: None,
-    }
-}
-
-fn outcome(is_observed: bool, refusal: &Refusal) -> ConfigVerdict {
-    // No real request was refused, so there is no refusal id.
-    let text = refusal.text.replace(" id=]", "]");
-    ConfigVerdict {
-        verdict: if is_observed {
-            Outcome::Observed
-        } else {
-            Outcome::Refused
+        verdict: match &objection {
+            None => Outcome::Passes,
+            Some(objection) if objection.rejects() => Outcome::Refused,
+            Some(_) => Outcome::Observed,
         },
-        text: Some(text),
+        // No real request was refused, so there is no refusal id.
+        text: objection.map(|it| it.refusal.text.replace(" id=]", "]")),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use sha2::{Digest as _, Sha256};
 use sizegate_cluster::{PartitionRange, Position, ReadError, TopicReader};
-use sizegate_policy::lifetime::SettingsLookup;
+use sizegate_policy::settings::SettingsLookup;
 use sizegate_protocol::batch::{BatchHeader, RecordParts};
 use sizegate_ticket::OpenBatch;
 use uuid::Uuid;

@@ -1,7 +1,8 @@
 //! Tests the control plane against a real Kafka cluster: limits and their sources, changes, lookups, per-broker defaults
 //! and outages.
 
-use sizegate_cluster::{LearnedLimit, LimitsError, Lookup, Origin};
+use sizegate_cluster::{LimitsError, Lookup};
+use sizegate_policy::settings::{Setting, SettingSource};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
 use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, eventually};
 use uuid::Uuid;
@@ -41,11 +42,9 @@ fn limits_come_with_their_sources() {
         let (topic, limits) = of(&plain);
         assert_eq!(topic.partitions(), Some(3));
         assert_eq!(limits.batch_limit(), Some((1_048_588, LimitSource::Broker)));
-        assert_eq!(limits.compression_type, Some(CompressionType::Producer));
-        let decompressed = (version == LATEST_KAFKA).then_some(LearnedLimit {
-            bytes: 2_147_483_639,
-            origin: Origin::BrokerDefault,
-        });
+        assert_eq!(limits.compression(), Some(CompressionType::Producer));
+        let decompressed =
+            (version == LATEST_KAFKA).then(|| Setting::of(2_147_483_639, SettingSource::Default));
         assert_eq!(
             limits.max_decompressed_message_bytes, decompressed,
             "{version}"
@@ -54,7 +53,7 @@ fn limits_come_with_their_sources() {
         let (_, limits) = of(&own);
         assert_eq!(limits.batch_limit(), Some((65_536, LimitSource::Topic)));
         assert_eq!(
-            limits.compression_type,
+            limits.compression(),
             Some(CompressionType::Stored(Codec::Zstd))
         );
 
@@ -63,11 +62,11 @@ fn limits_come_with_their_sources() {
             limits.batch_limit(),
             Some((1_048_576, LimitSource::Segment))
         );
-        let declared = LearnedLimit {
-            bytes: 2_097_152,
-            origin: Origin::TopicOverride,
-        };
-        assert_eq!(limits.max_message_bytes, Some(declared));
+        let declared = limits.max_message_bytes.as_ref().unwrap();
+        assert_eq!(
+            (declared.value(), declared.source()),
+            (2_097_152, SettingSource::Topic)
+        );
     }
 }
 

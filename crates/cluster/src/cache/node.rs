@@ -4,10 +4,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use sizegate_config::HostPort;
+use sizegate_policy::settings::TopicSettings;
 
 use crate::atomic_instant::AtomicInstant;
-use crate::cache::topic_configs::{TopicConfigs, TopicConfigsCell};
+use crate::cache::limits::BatchConfigs;
 use crate::clock;
 
 /// The age at which a request size limit is read again, because the broker may have restarted.
@@ -21,7 +23,8 @@ const FRAME_LIMIT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 pub struct Node {
     pub(crate) address: HostPort,
     /// The defaults that a topic without overrides inherits. They may differ between brokers.
-    pub(crate) inherited: TopicConfigsCell,
+    pub(crate) defaults: Mutex<TopicSettings>,
+    batch_defaults: BatchConfigs,
     pub(crate) read_at: AtomicInstant,
     /// The broker's maximum request size.
     pub(crate) frame: FrameLimit,
@@ -32,7 +35,8 @@ impl Node {
     pub(crate) fn at(address: HostPort) -> Self {
         Self {
             address,
-            inherited: TopicConfigsCell::default(),
+            defaults: Mutex::default(),
+            batch_defaults: BatchConfigs::default(),
             read_at: AtomicInstant::default(),
             frame: FrameLimit::default(),
             retired: AtomicBool::new(false),
@@ -50,8 +54,9 @@ impl Node {
         self.retired.store(true, Relaxed);
     }
 
-    pub(crate) fn learn(&self, inherited: &TopicConfigs, at: Instant) {
-        self.inherited.set(inherited);
+    pub(crate) fn learn(&self, defaults: TopicSettings, at: Instant) {
+        self.batch_defaults.set(&defaults);
+        *self.defaults.lock() = defaults;
         self.read_at.set(at);
     }
 
@@ -63,8 +68,8 @@ impl Node {
 
     /// Returns the defaults that a topic without overrides inherits, or `None` if they have not been read.
     #[inline]
-    pub(crate) fn inherited(&self) -> Option<TopicConfigs> {
-        self.is_read().then(|| self.inherited.get())
+    pub(crate) fn batch_defaults(&self) -> Option<&BatchConfigs> {
+        self.is_read().then_some(&self.batch_defaults)
     }
 }
 

@@ -13,13 +13,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use sizegate_config::HostPort;
+use sizegate_policy::settings::{Setting, TopicSettings};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::cache::limits::TopicLimit;
 use crate::cache::node::Node;
 use crate::cache::topic::Topic;
-use crate::cache::topic_configs::TopicConfigs;
 use crate::client::responses::TopicMetadata;
 use crate::clock;
 
@@ -338,28 +337,19 @@ impl Registry {
         topic: &Topic,
         node_id: Option<i32>,
         since: Instant,
-    ) -> Option<TopicLimit> {
-        let read_at = topic.read_at().filter(|at| *at >= since)?;
-        let own = topic.reading();
-        let node = match node_id.and_then(|id| self.node(id)) {
-            Some(node) if !own.overrides_batch_limits() => node,
-            _ => return Some(own.learned(read_at)),
+    ) -> Option<Arc<TopicSettings>> {
+        topic.read_at().filter(|at| *at >= since)?;
+        let own = topic.learned()?;
+        // All brokers apply the same limit to a topic that overrides both of these.
+        let limits = [&own.max_message_bytes, &own.segment_bytes];
+        let inherits = !limits
+            .iter()
+            .all(|it| it.as_ref().is_some_and(Setting::is_override));
+        let Some(node) = node_id.and_then(|id| self.node(id)).filter(|_| inherits) else {
+            return Some(own);
         };
-        let node_read_at = node.read_at.get().filter(|at| *at >= since)?;
-        Some(
-            own.over(node.inherited.get())
-                .learned(read_at.min(node_read_at)),
-        )
-    }
-
-    /// Returns the topic defaults of the broker that was read last.
-    pub(crate) fn inherited(&self) -> Option<TopicConfigs> {
-        let nodes = self.nodes.read();
-        let latest = nodes
-            .values()
-            .filter_map(|node| Some((node.read_at.get()?, node)))
-            .max_by_key(|(read_at, _)| *read_at)?;
-        Some(latest.1.inherited.get())
+        node.read_at.get().filter(|at| *at >= since)?;
+        Some(Arc::new(own.over(node.defaults.lock().clone())))
     }
 
     pub(crate) fn is_known(&self, key: &LookupKey) -> bool {

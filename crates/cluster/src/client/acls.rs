@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use sizegate_net::deadline_in;
-use sizegate_policy::findings::HostAcl;
+use sizegate_policy::facts::HostAcl;
 use sizegate_protocol::error_code::{CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED};
 
 use super::call_error::CallError;

@@ -8,7 +8,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, TopicName};
 use sizegate_config::HostPort;
 use sizegate_net::{Connector, deadline_in, race};
-use sizegate_policy::findings::ClusterFacts;
+use sizegate_policy::facts::ClusterFacts;
 use sizegate_protocol::error_code::TOPIC_AUTHORIZATION_FAILED;
 
 use crate::client::acls::{self, ALLOW, DENY, Listing};

@@ -1,11 +1,9 @@
-//! Reads the size settings of all topics and brokers for `check --cluster`, `align` and `explain`. Each setting comes
-//! with its chain of synonyms, which `settings` parses.
+//! Reads the size settings of all topics and brokers for `check --cluster`, `align` and `explain`.
 //!
 //! Invariants: requests are paged. Anything that could not be read is reported, with the ACL to grant if a permission
 //! is missing, and is never mistaken for a default.
 
 mod replication;
-mod settings;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -16,10 +14,9 @@ use kafka_protocol::messages::{MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
-use sizegate_policy::findings::{
-    AclResource, BrokerFacts, ClusterFacts, Commands, ConfigLookup, TopicFacts, UnreadFact,
-};
-use sizegate_policy::lifetime::SettingsLookup;
+use sizegate_policy::commands::{AclResource, Commands};
+use sizegate_policy::facts::{BrokerFacts, ClusterFacts, TopicFacts, UnreadFact};
+use sizegate_policy::settings::SettingsLookup;
 use sizegate_protocol::error_code::{
     TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, is_retriable,
 };
@@ -28,11 +25,11 @@ use sizegate_protocol::wire::config_requests::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use self::settings::{BROKER, TOPIC};
 use crate::cache::topic::Topic;
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::{AUTHORIZATION_ERRORS, Metadata, NOT_OFFERED_ERRORS, failure_name};
+use crate::client::settings::{BROKER, SharedSettings, TOPIC};
 use crate::control_plane::ControlPlane;
 use crate::control_plane::describe::{DescribeOutcome, TOPICS_PER_REQUEST, describe, resource};
 use crate::handle::Cluster;
@@ -108,7 +105,7 @@ impl Cluster {
         Ok(facts.hidden)
     }
 
-    /// Returns the cached state of the settings that decide whether a topic may hold tickets or copies.
+    /// Returns the cached state of a topic's settings.
     pub fn settings(&self, topic: &str) -> SettingsLookup {
         match self
             .topic(topic)
@@ -121,12 +118,11 @@ impl Cluster {
 
     /// Returns a topic's cached settings.
     pub fn known_facts(&self, topic: &Topic) -> TopicFacts {
-        let lookup = match self.settings(&topic.name) {
-            SettingsLookup::Known(_) => ConfigLookup::Read,
-            SettingsLookup::Denied(_) => ConfigLookup::Denied,
-            SettingsLookup::Unread | SettingsLookup::Absent => ConfigLookup::Failed,
-        };
-        settings::known_facts(topic, lookup, self.0.control_plane.registry.inherited())
+        TopicFacts {
+            name: Arc::clone(&topic.name),
+            is_internal: topic.is_internal,
+            settings: self.settings(&topic.name),
+        }
     }
 
     /// Lists those of the absent topics whose configs sizegate could not read once they exist. Kafka checks the permission first.
@@ -153,7 +149,7 @@ impl Cluster {
         Ok(unreadable)
     }
 
-    /// Asks a broker for the settings that decide whether a topic may hold tickets or copies.
+    /// Asks a broker for a topic's settings.
     ///
     /// # Errors
     /// No broker responded, or the connection failed.
@@ -167,7 +163,7 @@ impl Cluster {
         add_named_topics(&mut link, &[topic.to_owned()], &mut facts, &commands).await?;
         describe_topics(control_plane, &mut link, &mut facts, &commands).await?;
         Ok(match facts.topic(topic) {
-            Some(topic) => topic.settings(),
+            Some(topic) => topic.settings.clone(),
             None if facts.hidden.is_empty() => SettingsLookup::Absent,
             None => SettingsLookup::Denied(None),
         })
@@ -190,7 +186,7 @@ impl Cluster {
         let (read, unread): (Vec<_>, Vec<_>) = facts
             .topics
             .iter()
-            .partition(|topic| topic.max_message_bytes.is_some());
+            .partition(|topic| topic.max_message_bytes().is_some());
         let unread = unread.into_iter().map(|topic| topic.name.to_string());
         let mut found: Vec<String> = unread.filter(|name| name.starts_with("dlq.")).collect();
         for page in read.chunks(TOPICS_PER_REQUEST) {
@@ -331,6 +327,7 @@ async fn describe_topics(
     let all = facts.topics.len();
     let (mut forbidden, mut failed, mut deleted) = (Vec::new(), Vec::new(), HashSet::new());
     let (mut not_offered, mut without_limit) = (None, Vec::new());
+    let mut shared = SharedSettings::default();
     for page in facts.topics.chunks_mut(TOPICS_PER_REQUEST) {
         let resources = page
             .iter()
@@ -344,21 +341,15 @@ async fn describe_topics(
             .map(|result| (result.resource_name.as_str(), result))
             .collect();
         for topic in page {
-            let error_code = by_name.get(&*topic.name).map(|result| result.error_code);
-            topic.lookup = match error_code {
-                Some(0) => ConfigLookup::Read,
-                Some(code) if !is_retriable(code) => ConfigLookup::Denied,
-                Some(_) | None => ConfigLookup::Failed,
+            let result = by_name.get(&*topic.name);
+            topic.settings = match result {
+                Some(it) if it.error_code == 0 => SettingsLookup::Known(shared.parse(&it.configs)),
+                Some(it) if !is_retriable(it.error_code) => SettingsLookup::Denied(None),
+                Some(_) | None => SettingsLookup::Unread,
             };
-            match error_code.unwrap_or(-1) {
-                0 => {
-                    if let Some(result) = by_name.get(&*topic.name) {
-                        TOPIC.fill(topic, &result.configs);
-                    }
-                    if topic.max_message_bytes.is_none() {
-                        without_limit.push(topic.name.clone());
-                    }
-                }
+            match result.map_or(-1, |it| it.error_code) {
+                0 if topic.max_message_bytes().is_none() => without_limit.push(topic.name.clone()),
+                0 => {}
                 // The topic was deleted after it was listed.
                 UNKNOWN_TOPIC_OR_PARTITION => {
                     deleted.insert(topic.name.clone());

@@ -5,30 +5,22 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::describe_configs_response::{
-    DescribeConfigsResourceResult, DescribeConfigsResult,
-};
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::protocol::StrBytes;
-use sizegate_policy::findings::Cleanup;
 use sizegate_protocol::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
     UNSUPPORTED_VERSION, is_retriable,
 };
-use sizegate_protocol::vocabulary::{
-    CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
-    MAX_MESSAGE_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
-};
+use sizegate_protocol::vocabulary::SEGMENT_BYTES;
 use sizegate_protocol::wire::config_requests::RESOURCE_TOPIC;
 use tokio::time::Instant;
 
-use crate::cache::limits::{LearnedLimit, Origin};
 use crate::cache::topic::Topic;
-use crate::cache::topic_configs::TopicConfigs;
-use crate::client::SOURCE_TOPIC;
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::NOT_OFFERED_ERRORS;
 use crate::client::responses::failure_name;
+use crate::client::settings::{SharedSettings, TIMESTAMP_TYPE, TOPIC};
 use crate::control_plane::ControlPlane;
 
 /// The maximum number of topics in one request, which keeps the response under 1 MiB.
@@ -98,7 +90,13 @@ pub(crate) async fn describe(
     deadline: Instant,
 ) -> Result<Vec<DescribeOutcome>, CallError> {
     let sent_at = crate::clock::now();
-    let resources = topics.iter().map(|topic| limits_of(topic)).collect();
+    let mut keys = TOPIC.names();
+    keys.retain(|key| *key != TIMESTAMP_TYPE);
+    let resources = Vec::from_iter(
+        topics
+            .iter()
+            .map(|topic| resource(RESOURCE_TOPIC, &topic.name, &keys)),
+    );
     let results = control_plane
         .describe_configs(link, resources, deadline)
         .await?;
@@ -107,50 +105,25 @@ pub(crate) async fn describe(
         .filter(|result| result.resource_type == RESOURCE_TOPIC)
         .map(|result| (result.resource_name.as_str(), result))
         .collect();
-    let node = control_plane.registry.node_at(link.peer());
+    let (mut shared, mut last_read) = (SharedSettings::default(), None);
     let mut outcomes = Vec::with_capacity(topics.len());
     for topic in topics {
         let Some(result) = by_name.remove(&*topic.name) else {
             outcomes.push(DescribeOutcome::Failed);
             continue;
         };
-        let outcome = outcome(result);
-        if !is_retriable(result.error_code) {
-            topic.set_configs_denied(result.error_code != 0);
+        if result.error_code == 0 {
+            let settings = last_read.insert(shared.parse(&result.configs));
+            topic.learn(Arc::clone(settings), sent_at);
+        } else if !is_retriable(result.error_code) {
+            topic.deny_settings();
         }
-        if outcome == DescribeOutcome::Read {
-            let (own, inherited) = parse_configs(&result.configs);
-            let value = |key: &str| {
-                let config = result.configs.iter().find(|it| it.name.as_str() == key)?;
-                Some(config.value.as_ref()?.as_str())
-            };
-            let times_ms = [RETENTION_MS, SEGMENT_MS].map(|key| value(key)?.parse().ok());
-            topic.learn_retention(
-                value(CLEANUP_POLICY).and_then(Cleanup::read),
-                times_ms,
-                sent_at,
-            );
-            topic.learn(&own, sent_at);
-            if let Some(node) = &node {
-                node.learn(&inherited, sent_at);
-            }
-        }
-        outcomes.push(outcome);
+        outcomes.push(outcome(result));
+    }
+    if let Some((node, settings)) = control_plane.registry.node_at(link.peer()).zip(last_read) {
+        node.learn(settings.defaults(), sent_at);
     }
     Ok(outcomes)
-}
-
-fn limits_of(topic: &Topic) -> DescribeConfigsResource {
-    let keys = [
-        MAX_MESSAGE_BYTES,
-        SEGMENT_BYTES,
-        COMPRESSION_TYPE,
-        MAX_DECOMPRESSED_MESSAGE_BYTES,
-        CLEANUP_POLICY,
-        RETENTION_MS,
-        SEGMENT_MS,
-    ];
-    resource(RESOURCE_TOPIC, &topic.name, &keys)
 }
 
 fn outcome(result: &DescribeConfigsResult) -> DescribeOutcome {
@@ -167,51 +140,6 @@ fn outcome(result: &DescribeConfigsResult) -> DescribeOutcome {
             );
             DescribeOutcome::Failed
         }
-    }
-}
-
-/// Returns the topic's configs, and the values that it would inherit without overrides. An inherited value is the first
-/// synonym that is not set on the topic.
-fn parse_configs(configs: &[DescribeConfigsResourceResult]) -> (TopicConfigs, TopicConfigs) {
-    let mut own = TopicConfigs::default();
-    let mut inherited = TopicConfigs::default();
-    for config in configs {
-        let value = config.value.as_ref().map(StrBytes::as_str);
-        let origin = if config.config_source == SOURCE_TOPIC {
-            Origin::TopicOverride
-        } else {
-            Origin::BrokerDefault
-        };
-        set(&mut own, &config.name, value, origin);
-        let default = match origin {
-            Origin::BrokerDefault => value,
-            Origin::TopicOverride => config
-                .synonyms
-                .iter()
-                .find(|synonym| synonym.source != SOURCE_TOPIC)
-                .and_then(|synonym| synonym.value.as_ref())
-                .map(StrBytes::as_str),
-        };
-        set(&mut inherited, &config.name, default, Origin::BrokerDefault);
-    }
-    (own, inherited)
-}
-
-fn set(configs: &mut TopicConfigs, config: &str, value: Option<&str>, origin: Origin) {
-    let Some(value) = value else { return };
-    let limit = || {
-        let bytes = value.parse().ok()?;
-        Some(LearnedLimit { bytes, origin })
-    };
-    match config {
-        MAX_MESSAGE_BYTES => configs.max_message_bytes = limit(),
-        SEGMENT_BYTES => configs.segment_bytes = limit(),
-        MAX_DECOMPRESSED_MESSAGE_BYTES => configs.max_decompressed_message_bytes = limit(),
-        COMPRESSION_TYPE => {
-            configs.compression_type =
-                CompressionType::from_label(value).map(|compression| (compression, origin));
-        }
-        _ => {}
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use sizegate_config::{Advertise, Config, HostPort};
-use sizegate_policy::findings::{AclResource, Commands};
+use sizegate_policy::commands::{AclResource, Commands};
 
 use crate::atomic_instant::AtomicInstant;
 use crate::cache::registry::LookupKey;

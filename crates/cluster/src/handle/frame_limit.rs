@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use sizegate_policy::findings::{BrokerFacts, Setting, SettingSource};
+use sizegate_policy::facts::BrokerFacts;
+use sizegate_policy::settings::{Setting, SettingSource};
 
 use crate::control_plane::frame_limit::read;
 use crate::handle::Cluster;

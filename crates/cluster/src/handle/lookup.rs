@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
+use sizegate_policy::settings::TopicSettings;
 use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-use crate::cache::limits::TopicLimit;
 use crate::cache::registry::{LookupKey, LookupStatus, NEGATIVE_CACHE_TTL};
 use crate::cache::topic::Topic;
 use crate::clock;
@@ -156,7 +156,7 @@ impl Cluster {
         topic: &Topic,
         node_id: Option<i32>,
         max_age: Duration,
-    ) -> Option<TopicLimit> {
+    ) -> Option<Arc<TopicSettings>> {
         let registry = &self.0.control_plane.registry;
         registry.limits(topic, node_id, since(max_age))
     }
@@ -172,7 +172,7 @@ impl Cluster {
         topic: &Arc<Topic>,
         node_id: Option<i32>,
         max_age: Duration,
-    ) -> Result<TopicLimit, LimitsError> {
+    ) -> Result<Arc<TopicSettings>, LimitsError> {
         if topic.is_retired() {
             return Err(LimitsError::Gone);
         }

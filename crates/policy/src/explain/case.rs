@@ -3,12 +3,14 @@
 use sizegate_config::Rule;
 
 use super::{EstimatedRecord, ExplainInputs, Question};
-use crate::findings::{Setting, TopicFacts};
+use crate::facts::TopicFacts;
 use crate::libraries::framework::Framework;
 use crate::libraries::large_values::{Needs, Situation, needs};
-use crate::lifetime::{Outliving, Placement, SettingsLookup};
+use crate::lifetime::{Outliving, Placement};
 use crate::rules::clients::{Client, ClientRules};
 use crate::rules::{LearnedBatchLimit, TopicPolicy};
+use crate::settings::Setting;
+use crate::settings::SettingsLookup;
 
 /// A question with everything that decides its answer.
 pub(super) struct Case<'a> {
@@ -41,7 +43,7 @@ impl<'a> Case<'a> {
             (policy.offload, policy.side_topic) = (None, None);
         }
         let settings_of =
-            |name: &str| (facts.topics)(name).map_or(SettingsLookup::Absent, |it| it.settings());
+            |name: &str| (facts.topics)(name).map_or(SettingsLookup::Absent, |it| it.settings);
         let placement = (policy.offload.as_ref()).map(|it| {
             facts
                 .policy
@@ -58,9 +60,8 @@ impl<'a> Case<'a> {
             .map(LearnedBatchLimit::own);
         let member_limit = |index: usize| facts.batch_limit_of(&policy.members.get(index)?.topic);
         let side = policy.side_topic.as_deref().and_then(facts.topics);
-        let cleanup = side.and_then(|side| side.kept.cleanup);
         Self {
-            is_side_compacted: cleanup.is_some_and(|cleanup| cleanup.value().compacts),
+            is_side_compacted: side.is_some_and(|side| side.settings.is_compacted()),
             placement,
             question,
             topic,
@@ -139,7 +140,7 @@ impl<'a> Case<'a> {
 
     /// Returns whether the topic is compacted, if that is known.
     pub(super) fn is_compacted(&self) -> Option<bool> {
-        Some(self.topic.as_ref()?.kept.cleanup.as_ref()?.value().compacts)
+        self.topic.as_ref()?.settings.compacts()
     }
 
     /// Returns the text that a diverted record leaves behind. Without a cluster, the topic is assumed not to be compacted.

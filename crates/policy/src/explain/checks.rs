@@ -13,8 +13,9 @@ use super::case::Case;
 use super::changes::{Cure, REQUEST_MARGIN_BYTES, Target, TopicKey};
 use super::clients::{buffer_bytes, client_limit};
 use super::{EstimatedRecord, Question, gates};
-use crate::findings::{Setting, TopicFacts};
+use crate::facts::TopicFacts;
 use crate::lifetime::Placement;
+use crate::settings::Setting;
 
 /// The default of librdkafka's `receive.message.max.bytes`. It is a hard limit: a larger response closes the connection.
 pub const LIBRDKAFKA_RECEIVE_BYTES: u64 = 100_000_000;
@@ -358,15 +359,13 @@ fn broker_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
     }
     let unknown = TopicFacts::unknown("".into(), false);
     let topic = case.topic.as_ref().unwrap_or(&unknown);
-    let row = |key: TopicKey, size_bytes, setting: &Option<Setting<u64>>, code| {
-        let source = setting
-            .as_ref()
-            .map_or("not known", |setting| setting.source().text());
+    let row = |key: TopicKey, size_bytes, setting: Option<&Setting<u64>>, code| {
+        let source = setting.map_or("not known", |setting| setting.source().text());
         let mut row = Row::new(
             Party::Broker,
             key.label(),
             size_bytes,
-            setting.as_ref().map(Setting::value),
+            setting.map(Setting::value),
             source,
         );
         row.error_code = Some(code);
@@ -379,7 +378,7 @@ fn broker_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
         row(
             TopicKey::Message,
             bytes,
-            &topic.max_message_bytes,
+            topic.max_message_bytes(),
             MESSAGE_TOO_LARGE,
         )
         .of_total(record, gate)
@@ -406,11 +405,11 @@ fn broker_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
         stored.check.source = format!("{COMPRESSION_TYPE}={label}");
         rows.push(stored);
     }
-    if topic.segment_bytes.is_some() {
+    if topic.segment_bytes().is_some() {
         let row = row(
             TopicKey::Segment,
             record.batch_bytes,
-            &topic.segment_bytes,
+            topic.segment_bytes(),
             RECORD_LIST_TOO_LARGE,
         );
         rows.push(
@@ -418,11 +417,11 @@ fn broker_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
                 .noting("a batch must fit into one segment"),
         );
     }
-    if topic.max_decompressed_message_bytes.is_some() && record.is_compressed {
+    if topic.max_decompressed_message_bytes().is_some() && record.is_compressed {
         let row = row(
             TopicKey::Decompressed,
             record.body_bytes,
-            &topic.max_decompressed_message_bytes,
+            topic.max_decompressed_message_bytes(),
             INVALID_RECORD,
         );
         rows.push(row.noting("one decompressed record, in compressed batches only"));

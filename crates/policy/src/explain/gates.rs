@@ -18,7 +18,7 @@ use super::checks::{Party, Prediction, Row, compare, compare_request};
 use super::memory::Ceiling;
 use super::record::BATCH_HEADER_BYTES;
 use super::{EstimatedRecord, GateLimit, offloaded};
-use crate::findings::TopicFacts;
+use crate::facts::TopicFacts;
 use crate::refusal::error_code::error_code;
 use crate::rules::TopicPolicy;
 use crate::violation::Violation;

@@ -9,8 +9,8 @@ use super::case::Case;
 use super::changes::{Cure, Target};
 use super::checks::Prediction;
 use super::limits::setting_name;
+use crate::commands::Commands;
 use crate::families::{Gap, LimitOwner, MemberRecords, gaps, own_limits};
-use crate::findings::Commands;
 use crate::rules::LearnedBatchLimit;
 use crate::rules::clients::ClientRules;
 

@@ -104,7 +104,7 @@ fn broker(case: &Case<'_>) -> (AdviceState, String) {
     let Some(setting) = case
         .topic
         .as_ref()
-        .and_then(|topic| topic.max_message_bytes.as_ref())
+        .and_then(|topic| topic.max_message_bytes())
     else {
         return (Look, "The broker's default is unknown.".to_owned());
     };

@@ -11,7 +11,7 @@ use sizegate_protocol::text::grouped;
 
 use super::{
     ClusterFacts, Comparison, Finding, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
-    SEGMENT_BYTES, Setting, SettingSource, TopicFacts,
+    SEGMENT_BYTES, Setting, TopicFacts,
 };
 use crate::families::{MemberRecords, gaps, is_aligned};
 
@@ -80,12 +80,7 @@ fn apply(facts: &mut ClusterFacts, change: &ConfigIncrease) {
     let Some(topic) = topics.find(|topic| *topic.name == *change.topic) else {
         return;
     };
-    let setting = match change.key {
-        SEGMENT_BYTES => &mut topic.segment_bytes,
-        MAX_DECOMPRESSED_MESSAGE_BYTES => &mut topic.max_decompressed_message_bytes,
-        _ => &mut topic.max_message_bytes,
-    };
-    *setting = Some(Setting::of(change.to, SettingSource::Topic));
+    topic.set_limit(change.key, change.to);
 }
 
 impl AlignPlan {
@@ -199,7 +194,7 @@ fn member_changes(
 ) -> Option<Vec<ConfigIncrease>> {
     let limit = comparison.accepted_batch_limit(main)?;
     let facts = comparison.topic(member)?;
-    let declared = facts.max_message_bytes.as_ref()?;
+    let declared = facts.max_message_bytes()?;
     let headroom = comparison.policy.families().headroom_bytes();
     let needed = comparison.needed_of_member(main, member)?;
     let are_tickets = matches!(
@@ -207,11 +202,7 @@ fn member_changes(
         MemberRecords::Tickets { .. }
     );
     let mut changes = Vec::new();
-    if let Some(segment) = facts
-        .segment_bytes
-        .as_ref()
-        .filter(|set| set.value() < needed)
-    {
+    if let Some(segment) = facts.segment_bytes().filter(|set| set.value() < needed) {
         changes.push(raise(facts, SEGMENT_BYTES, segment, needed, || {
             format!(
                 "a batch must fit into one segment, and {MAX_MESSAGE_BYTES} must be {}",
@@ -246,7 +237,7 @@ format!(
         }));
     }
     if let Some((gap, needed)) = comparison.decompression_gap(main, member)
-        && let Some(own) = &facts.max_decompressed_message_bytes
+        && let Some(own) = facts.max_decompressed_message_bytes()
     {
         changes.push(raise(
             facts,

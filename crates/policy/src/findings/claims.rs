@@ -15,7 +15,7 @@ use sizegate_ticket::{RetentionCoverage, RetentionRequirement};
 
 pub use self::fallback::{DEFAULT_FALLBACK_SUFFIX, fallback_names};
 use self::fallback::{fallback_settings, missing_fallbacks};
-pub use self::holding::{HolderRole, TicketHolder, holders, redeem_settings, required_retention};
+pub use self::holding::{HolderRole, TicketHolder, holders, redeem_settings};
 use super::{
     CLEANUP_POLICY, ComparedValue, Comparison, Finding, FindingRule, Fix, Occurrence, RETENTION_MS,
     Severity, prerequisites,
@@ -176,7 +176,7 @@ fn short_retention(
     holder: &TicketHolder<'_>,
     need: &RetentionRequirement,
 ) -> Occurrence {
-    let retention = holder.kept.retention_ms.as_ref();
+    let retention = holder.facts.retention_ms();
     let values = vec![
         ComparedValue::new(
             &*holder.holder,

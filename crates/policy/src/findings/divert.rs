@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
 
-pub use self::replicas::Replication;
 use super::brokers::REQUEST_OVERHEAD_BYTES;
 use super::{
     AclResource, CLEANUP_POLICY, ComparedValue, Comparison, FindingRule, Fix, MAX_MESSAGE_BYTES,
-    Occurrence, SEGMENT_BYTES, Severity, TopicFacts,
+    Occurrence, Replication, SEGMENT_BYTES, Severity, TopicFacts,
 };
 
 /// The allowance for a batch header and for the headers that sizegate adds to a diverted record.
@@ -60,7 +59,7 @@ impl Comparison<'_> {
             )
         };
         let is_unread =
-            |topic: &&TopicFacts| topic.kept.cleanup.is_none() && has_placeholder(self, topic);
+            |topic: &&TopicFacts| topic.cleanup().is_none() && has_placeholder(self, topic);
         let unread = self.facts.topics.iter().filter(is_unread).map(|topic| {
             format!(
                 "{}: divert.placeholder does not apply, because sizegate cannot read whether the topic is compacted; grant \
@@ -224,8 +223,8 @@ fn unusable(
                 .batch_limit()
                 .filter(|(bytes, _)| *bytes < min_bytes)?;
             let settings = [
-                (SEGMENT_BYTES, &facts.segment_bytes),
-                (MAX_MESSAGE_BYTES, &facts.max_message_bytes),
+                (SEGMENT_BYTES, facts.segment_bytes()),
+                (MAX_MESSAGE_BYTES, facts.max_message_bytes()),
             ];
             let mut raised = Vec::new();
             for (key, setting) in settings {
@@ -262,11 +261,7 @@ fn unusable(
 }
 
 fn compacted(topic: &TopicFacts, why: &str, fix: Fix) -> Option<Occurrence> {
-    let cleanup = topic
-        .kept
-        .cleanup
-        .as_ref()
-        .filter(|cleanup| cleanup.value().compacts)?;
+    let cleanup = topic.cleanup().filter(|cleanup| cleanup.value().compacts)?;
     Some(Occurrence {
         severity: Severity::Warning,
         rule: FindingRule::DivertCompacted,

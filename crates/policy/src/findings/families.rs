@@ -192,7 +192,7 @@ fn compression_labels(
     comparison: &Comparison<'_>,
     topic: &str,
 ) -> Option<(&'static str, &'static str)> {
-    let setting = comparison.topic(topic)?.compression_type.as_ref()?;
+    let setting = comparison.topic(topic)?.compression_type()?;
     Some((setting.value().label(), setting.source().label()))
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::Comparison;
-use super::commands::quoted;
+use crate::commands::quoted;
 
 /// The number of topics up to which a command is repeated. A shell loop runs it for more.
 const MAX_REPEATED_COMMANDS: usize = 5;

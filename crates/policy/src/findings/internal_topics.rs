@@ -78,7 +78,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
                 over.iter()
                     .map(|limit| ComparedValue::limit(&*topic.name, limit)),
             );
-            let broker_limit = topic.max_message_bytes.as_ref();
+            let broker_limit = topic.max_message_bytes();
             values.extend(broker_limit.map(|broker_limit| {
                 ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, broker_limit)
             }));
@@ -153,7 +153,7 @@ fn limits_below_broker(topic: &TopicFacts, rules: &Policy) -> Vec<Limit> {
     let configured = policy.batch.iter().chain(policy.inside_limits());
     let offload = policy.offload.as_ref();
     let placement =
-        offload.map(|it| rules.placement_under(it, &topic.name, true, |_| topic.settings()));
+        offload.map(|it| rules.placement_under(it, &topic.name, true, |_| topic.settings.clone()));
     let offloads = placement == Some(Placement::Store(StoreKind::Reference));
     let refusing = configured.filter(|limit| !(offloads && limit.gate.is_reduced_by_offloading()));
     refusing.filter(is_below).cloned().collect()

@@ -5,15 +5,17 @@ mod harmless;
 
 use super::*;
 use crate::families::{gaps, is_aligned};
+use crate::settings::{Cleanup, SettingSource, Synonym};
 use crate::testing::config;
 
 const MIB: u64 = 1 << 20;
 const FAMILY: &str = "families: {members: [{main: a, dead_letter: ['{main}-dlt'], writer_max_request_size: none}]}\n";
 
 fn cluster(topics: &[(&str, u64)]) -> ClusterFacts {
-    let topic = |&(name, bytes): &(&str, u64)| TopicFacts {
-        max_message_bytes: Some(Setting::of(bytes, SettingSource::Topic)),
-        ..TopicFacts::unknown(name.into(), false)
+    let topic = |&(name, bytes): &(&str, u64)| {
+        let mut topic = TopicFacts::unknown(name.into(), false);
+        topic.set_limit(MAX_MESSAGE_BYTES, bytes);
+        topic
     };
     ClusterFacts {
         topics: topics.iter().map(topic).collect(),
@@ -227,11 +229,8 @@ fn an_override_is_reported_only_above_the_margin_for_the_records_that_its_rule_a
     let finding = |yaml: &str, bytes: u64| {
         let mut facts = cluster(&[("a", bytes)]);
         let chain = [(bytes, SettingSource::Topic), (MIB, SettingSource::Default)];
-        facts.topics[0].max_message_bytes = Setting::new(
-            chain
-                .map(|(value, source)| Synonym { value, source })
-                .into(),
-        );
+        facts.topics[0].edit().max_message_bytes =
+            Setting::new(chain.map(|(value, source)| Synonym { value, source }));
         first(FindingRule::OverrideAboveBroker, yaml, &facts)
     };
     let rule = "rules: [{name: a, topics: [a], limits: {record_bytes: 2MiB}}]";

@@ -47,11 +47,7 @@ fn override_above_broker(
     topic: &TopicFacts,
     found: &mut Vec<Occurrence>,
 ) {
-    let Some(setting) = topic
-        .max_message_bytes
-        .as_ref()
-        .filter(|set| set.is_override())
-    else {
+    let Some(setting) = topic.max_message_bytes().filter(|set| set.is_override()) else {
         return;
     };
     let Some(inherited) = setting
@@ -133,7 +129,7 @@ fn needed_by_rule(comparison: &Comparison<'_>, topic: &TopicFacts) -> u64 {
 fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec<Occurrence>) {
     let (Some(limit), Some(setting)) = (
         rule_batch_limit(comparison, topic),
-        &topic.max_message_bytes,
+        topic.max_message_bytes(),
     ) else {
         return;
     };
@@ -141,8 +137,7 @@ fn rule_above_topic(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut
         return;
     }
     let is_segment_small = topic
-        .segment_bytes
-        .as_ref()
+        .segment_bytes()
         .is_some_and(|segment| segment.value() < limit.value);
     let keys = [
         Some(MAX_MESSAGE_BYTES),
@@ -173,7 +168,7 @@ fn segment_below_limit(
     topic: &TopicFacts,
     found: &mut Vec<Occurrence>,
 ) {
-    let (Some(limit), Some(segment)) = (&topic.max_message_bytes, &topic.segment_bytes) else {
+    let (Some(limit), Some(segment)) = (topic.max_message_bytes(), topic.segment_bytes()) else {
         return;
     };
     if segment.value() >= limit.value() {
@@ -202,7 +197,7 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
     let Some(codec) = topic.stored_codec() else {
         return;
     };
-    let setting = topic.compression_type.as_ref();
+    let setting = topic.compression_type();
     let source = setting.map_or("broker", |setting| setting.source().label());
     let stored = codec.stored_label();
     let grows = if codec == Codec::None {
@@ -218,8 +213,7 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
     )];
     values.extend(
         topic
-            .max_message_bytes
-            .as_ref()
+            .max_message_bytes()
             .map(|limit| ComparedValue::setting(&*topic.name, MAX_MESSAGE_BYTES, limit)),
     );
     found.push(Occurrence {
@@ -246,7 +240,7 @@ fn decompressed_below_limit(
     policy: &TopicPolicy,
     found: &mut Vec<Occurrence>,
 ) {
-    let Some(setting) = &topic.max_decompressed_message_bytes else {
+    let Some(setting) = topic.max_decompressed_message_bytes() else {
         return;
     };
     // Each of these gates bounds a single record, so the smallest limit applies.

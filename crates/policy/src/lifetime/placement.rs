@@ -11,8 +11,8 @@ use sizegate_config::{MAIN, Redeem, TopicPattern};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_ticket::StoreKind;
 
-use super::SettingsLookup;
 use crate::rules::{MemberBound, OffloadPolicy, Policy};
+use crate::settings::SettingsLookup;
 use crate::violation::Outliving;
 
 /// The destination of a topic's large values.
@@ -75,7 +75,7 @@ impl Policy {
         }
         let outlives = |name: &Arc<str>| settings_of(name).outlives(kept);
         let outliving = holders.of_tickets.iter().find(|it| outlives(it)).cloned();
-        if self.is_member(topic, settings_of(topic)) {
+        if self.is_member(topic, &settings_of(topic)) {
             return outliving.map_or(Placement::Store(StoreKind::Age), Placement::LastResort);
         }
         if let Some(topic) = outliving {
@@ -91,7 +91,7 @@ impl Policy {
         let members = holders.of_values.iter().filter(|it| outlives(&it.topic));
         let rooms = members.map(|member| Outliving {
             topic: Arc::clone(&member.topic),
-            room_bytes: Some(room_bytes(member, settings_of(&member.topic))),
+            room_bytes: Some(room_bytes(member, &settings_of(&member.topic))),
         });
         let tightest = rooms.min_by_key(|it| it.room_bytes);
         tightest.map_or(Placement::Store(StoreKind::Age), Placement::Limited)
@@ -123,7 +123,7 @@ impl Policy {
 
     /// Returns whether a topic is a declared or a detected member. A compacted topic must be declared, because a table may well
     /// have a name like `jobs-errors`.
-    fn is_member(&self, topic: &str, settings: SettingsLookup) -> bool {
+    fn is_member(&self, topic: &str, settings: &SettingsLookup) -> bool {
         let mut members = (self.families().of_member(topic)).flat_map(|family| &family.members);
         members.any(|member| {
             &*member.topic == topic
@@ -175,10 +175,11 @@ impl Holders {
 }
 
 /// Returns the largest record whose dead letter a member stores, however badly it compresses.
-fn room_bytes(member: &MemberBound, settings: SettingsLookup) -> u64 {
-    let limit_bytes = settings
-        .last_read()
-        .and_then(|it| it.uncompressed_limit_bytes);
+fn room_bytes(member: &MemberBound, settings: &SettingsLookup) -> u64 {
+    let limit_bytes = settings.last_read().and_then(|it| {
+        let (batch_bytes, _) = it.batch_limit()?;
+        Some(batch_bytes.min(it.decompressed_limit_bytes().unwrap_or(u64::MAX)))
+    });
     let added_bytes = member
         .headroom_bytes
         .saturating_add(BATCH_HEADER_BYTES as u64);

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use sizegate_config::{Env, Overrides};
-use sizegate_policy::findings::{AclResource, Commands};
+use sizegate_policy::commands::{AclResource, Commands};
 
 /// Returns the arguments of a printed command, as parsed by a shell.
 fn words(line: &str) -> Vec<String> {

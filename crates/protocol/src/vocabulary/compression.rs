@@ -56,7 +56,7 @@ impl Codec {
 }
 
 /// A topic's `compression.type`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CompressionType {
     /// Batches are stored with the producer's codec.
     Producer,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sizegate_cluster::Cluster;
-use sizegate_policy::lifetime::SettingsLookup;
+use sizegate_policy::settings::SettingsLookup;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use uuid::Uuid;

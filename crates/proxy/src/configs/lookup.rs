@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use sizegate_cluster::{CallError, TopicSelection};
 use sizegate_policy::Policy;
-use sizegate_policy::findings::{ClusterFacts, Commands};
+use sizegate_policy::commands::Commands;
+use sizegate_policy::facts::ClusterFacts;
 
 use sizegate_protocol::wire::config_requests::{ConfigApi, ConfigRequestLayout};
 
@@ -55,14 +56,9 @@ impl LookupResult {
             .filter_map(|index| frame.get(layout.resources.get(*index)?.name.clone()));
         let names = names.filter_map(|name| std::str::from_utf8(name).ok());
         names
-            .filter(|name| self.is_in_family(name))
+            .filter(|name| self.policy.families().contains(name))
             .map(Arc::from)
             .collect()
-    }
-
-    pub(super) fn is_in_family(&self, topic: &str) -> bool {
-        let families = self.policy.families();
-        families.of_main(topic).is_some() || families.of_member(topic).next().is_some()
     }
 }
 
@@ -86,7 +82,12 @@ pub(crate) async fn look_up(shared: Arc<Shared>, mut lookup: ConfigLookup) -> Lo
     // Start with the shared lock: only a lookup shows which topics belong to families.
     lookup.guard = shared.family_turns.shared().await;
     let facts = read(&shared, &mut lookup).await;
-    if facts.guard.is_none() || !lookup.topics.iter().any(|topic| facts.is_in_family(topic)) {
+    if facts.guard.is_none()
+        || !lookup
+            .topics
+            .iter()
+            .any(|topic| facts.policy.families().contains(topic))
+    {
         return facts;
     }
     drop(facts);

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use sizegate_cluster::TopicSelection;
 use sizegate_policy::ClaimRules;
-use sizegate_policy::findings::claims::required_retention;
-use sizegate_policy::findings::{Commands, TopicFacts};
+use sizegate_policy::commands::Commands;
+use sizegate_policy::facts::TopicFacts;
 use sizegate_policy::lifetime::Placement;
 use sizegate_ticket::StoreKind;
 use tokio_util::sync::CancellationToken;
@@ -122,11 +122,11 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
 
 /// Returns a topic's margin, which is negative infinity if no retention of the objects suffices.
 fn margin_seconds(topic: &TopicFacts, rules: &ClaimRules) -> Option<f64> {
+    let retention = topic.settings.retention()?;
     if rules.is_fallback(&topic.name) {
-        let is_compacted = topic.kept.cleanup.as_ref()?.value().compacts;
-        return is_compacted.then_some(f64::NEG_INFINITY);
+        return retention.compacts()?.then_some(f64::NEG_INFINITY);
     }
-    let need = required_retention(&topic.kept, Duration::ZERO, rules.retention())?;
+    let need = retention.requirement(Duration::ZERO, rules.retention())?;
     let seconds = need.margin_seconds();
     Some(seconds.map_or(f64::NEG_INFINITY, |seconds| seconds as f64))
 }

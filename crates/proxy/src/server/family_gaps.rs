@@ -30,13 +30,10 @@ impl Shared {
     }
 
     fn decompressed_limit(&self, topic: &str) -> Option<u64> {
-        Some(
-            self.cluster
-                .topic(topic)?
-                .learned()?
-                .max_decompressed_message_bytes?
-                .bytes,
-        )
+        self.cluster
+            .topic(topic)?
+            .learned()?
+            .decompressed_limit_bytes()
     }
 
     /// Returns the alignment of up to `max` members for the metrics. Configured members come first, because the number
@@ -76,7 +73,7 @@ impl Shared {
     /// Warns if a member is compressed differently from its main topic: an uncompressed dead letter is larger than the
     /// original.
     fn compression_warnings(&self, main: &str, member: &str) -> Vec<String> {
-        let stored = |topic: &str| self.cluster.topic(topic)?.learned()?.compression_type;
+        let stored = |topic: &str| self.cluster.topic(topic)?.compression_type_at(None);
         let mut warnings = Vec::new();
         if let (Some(of_main), Some(of_member)) = (stored(main), stored(member))
             && of_main != of_member

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::Serialize;
 use sizegate_cluster::{Cluster, ReadError};
-use sizegate_policy::findings::{AclResource, Commands};
+use sizegate_policy::commands::{AclResource, Commands};
 use sizegate_protocol::batch::{BatchHeader, is_abort_marker};
 
 use super::copies::Copies;

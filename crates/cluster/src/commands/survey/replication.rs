@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 
 use sizegate_net::deadline_in;
-use sizegate_policy::findings::{Replication, Setting, SettingSource};
+use sizegate_policy::facts::Replication;
+use sizegate_policy::settings::Setting;
 
-use super::settings::{number, setting};
 use super::{RESOURCE_TOPIC, metadata_of, resource};
 use crate::client::call_error::CallError;
+use crate::client::settings::{number, setting};
 use crate::control_plane::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
@@ -49,8 +50,7 @@ impl Cluster {
             metadata_of(&mut link, page).await?.for_each_topic(|entry| {
                 if let Some((name, factor)) = entry.name.zip(entry.replication_factor()) {
                     let setting = min_in_sync(name);
-                    let mut chain = setting.iter().flat_map(Setting::synonyms);
-                    let default = chain.find(|step| step.source != SettingSource::Topic);
+                    let default = setting.as_ref().and_then(Setting::inherited);
                     let replication =
                         Replication::new(factor, setting.as_ref().map(Setting::value));
                     found.insert(

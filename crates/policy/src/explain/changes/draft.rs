@@ -13,15 +13,17 @@ use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LIMITS};
 
 use super::plan::NewRule;
 use super::{Change, Cure, Plan, REQUEST_MARGIN_BYTES, RuleKey, Step, Target, TopicKey};
+use crate::commands::Commands;
 use crate::explain::case::Case;
 use crate::explain::checks::CheckOutcome::{Diverts, MayRefuse, Offloads, Refuses, Unknown};
 use crate::explain::checks::{Party, Prediction, predict};
 use crate::explain::full_batch::FullBatch;
 use crate::explain::{EstimatedRecord, ExplainInputs, Question, members, text};
-use crate::findings::{Commands, Setting, SettingSource, TopicFacts};
+use crate::facts::TopicFacts;
 use crate::libraries::margin::with_margin;
 use crate::rules::Policy;
 use crate::rules::clients::ClientRules;
+use crate::settings::{Setting, SettingSource};
 
 /// The maximum number of limits to raise. A family of ten topics with every gate needs fewer.
 const MAX_ROUNDS: usize = 128;
@@ -185,28 +187,19 @@ impl Draft<'_> {
     }
 
     fn topic(&self, name: &str) -> Option<TopicFacts> {
-        let planned = |target| {
-            Some(Setting::of(
-                *self.plan.values.get(&target)?,
-                SettingSource::Topic,
-            ))
-        };
+        let planned = |target| self.plan.values.get(&target).copied();
         let mut topic = (self.original.facts.topics)(name).or_else(|| {
-            let max_message_bytes = Some(planned(Target::NewTopic(name.to_owned()))?);
-            Some(TopicFacts {
-                max_message_bytes,
-                ..TopicFacts::unknown(Arc::from(name), false)
-            })
+            let mut new = TopicFacts::unknown(Arc::from(name), false);
+            new.set_limit(
+                TopicKey::Message.label(),
+                planned(Target::NewTopic(name.to_owned()))?,
+            );
+            Some(new)
         })?;
-        for (key, setting) in [
-            (TopicKey::Message, &mut topic.max_message_bytes),
-            (TopicKey::Segment, &mut topic.segment_bytes),
-            (
-                TopicKey::Decompressed,
-                &mut topic.max_decompressed_message_bytes,
-            ),
-        ] {
-            *setting = planned(Target::Topic(name.to_owned(), key)).or(setting.take());
+        for key in [TopicKey::Message, TopicKey::Segment, TopicKey::Decompressed] {
+            if let Some(bytes) = planned(Target::Topic(name.to_owned(), key)) {
+                topic.set_limit(key.label(), bytes);
+            }
         }
         Some(topic)
     }
@@ -354,8 +347,8 @@ impl Draft<'_> {
         };
         let bytes = with_margin(size_bytes);
         for (key, setting) in [
-            (TopicKey::Message, topic.max_message_bytes),
-            (TopicKey::Segment, topic.segment_bytes),
+            (TopicKey::Message, topic.max_message_bytes()),
+            (TopicKey::Segment, topic.segment_bytes()),
         ] {
             if setting.is_some_and(|setting| setting.value() < size_bytes) {
                 self.set(Target::Topic(name.to_owned(), key), bytes);

@@ -6,8 +6,8 @@ use sizegate_config::size_text;
 use sizegate_protocol::vocabulary::{Codec, Gate};
 
 use super::{Change, Cure, RuleKey, Step, Target, TopicKey};
+use crate::commands::Commands;
 use crate::explain::Question;
-use crate::findings::Commands;
 use crate::libraries::framework::Framework;
 use crate::libraries::large_values::Needs;
 use crate::libraries::margin::{MAX_LIMIT_BYTES, with_margin};

@@ -10,7 +10,7 @@ use crate::findings::{
     CLEANUP_POLICY, ComparedValue, Comparison, FindingRule, Fix, Occurrence, RETENTION_MS, Severity,
 };
 use crate::libraries::internal_topics::{InternalTopicOwner, internal_topic_owner};
-use crate::lifetime::RetentionKey;
+use sizegate_protocol::vocabulary::SEGMENT_MS;
 
 /// The proposed `retention.ms` of a fallback topic, which leaves a month for repairs.
 const FALLBACK_RETENTION: Duration = Duration::from_secs(30 * 86_400);
@@ -96,7 +96,7 @@ fn missing_fallback(
     let configs = [
         (CLEANUP_POLICY, "delete"),
         (RETENTION_MS, &retention_ms),
-        (RetentionKey::SegmentMs.label(), &segment_ms),
+        (SEGMENT_MS, &segment_ms),
     ];
     let (state, fix) = if comparison.is_hidden(fallback) {
         let operations = ["Describe", "DescribeConfigs", "Read", "Write"];

@@ -8,9 +8,8 @@ use sizegate_protocol::text::rfc3339;
 use sizegate_ticket::{Keys, TicketVerifyError, UsedKey};
 
 use super::{TicketHolder, holders};
-use crate::findings::{
-    ComparedValue, Comparison, Finding, FindingRule, MaxRecordAge, Severity, TopicRetention,
-};
+use crate::findings::{ComparedValue, Comparison, Finding, FindingRule, Severity};
+use crate::settings::MaxRecordAge;
 
 /// The maximum time for which a key may have kept signing after the time in its marker.
 const MARKER_LAG: Duration = Duration::from_secs(2 * 3_600);
@@ -191,9 +190,9 @@ fn ticket_ages<'a>(
         .iter()
         .filter_map(move |topic| Some(claim?.fallback_of(topic)));
     let names = marked.iter().cloned().chain(fallbacks);
-    let of_marked = names.filter_map(|name| Some(&comparison.topic(&name)?.kept));
-    let kept = of_marked.chain(held.map(|holder| holder.kept));
-    kept.map(TopicRetention::longest)
+    let of_marked = names.filter_map(|name| comparison.topic(&name));
+    let topics = of_marked.chain(held.map(|holder| holder.facts));
+    topics.map(|topic| topic.settings.retention()?.longest())
 }
 
 fn fix(rule: FindingRule, id: &str) -> String {

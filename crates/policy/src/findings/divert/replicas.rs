@@ -3,46 +3,10 @@
 
 use sizegate_protocol::text::counted;
 
-use crate::findings::{Comparison, Fix, TopicFacts};
+use crate::facts::{Replication, TopicFacts};
+use crate::findings::{Comparison, Fix};
 
 pub(super) const MIN_IN_SYNC_REPLICAS: &str = "min.insync.replicas";
-
-/// The replication settings of a topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Replication {
-    /// The number of replicas that every partition has.
-    pub factor: u64,
-    /// `min.insync.replicas`, if it could be read.
-    pub min_in_sync: Option<u64>,
-    /// The brokers' default for that setting, if it could be read.
-    default_min_in_sync: Option<u64>,
-}
-
-impl Replication {
-    /// Creates the settings of a topic. Kafka never requires more in-sync replicas than a partition has.
-    pub fn new(factor: u64, min_in_sync: Option<u64>) -> Self {
-        Self {
-            factor,
-            min_in_sync: min_in_sync.map(|replicas| replicas.min(factor)),
-            default_min_in_sync: None,
-        }
-    }
-
-    /// Adds the `min.insync.replicas` that a new topic would inherit.
-    #[must_use]
-    pub const fn with_default(self, default_min_in_sync: Option<u64>) -> Self {
-        Self {
-            default_min_in_sync,
-            ..self
-        }
-    }
-
-    /// Returns the `min.insync.replicas` that a new topic must set. Some managed services forbid the setting.
-    pub(super) fn min_in_sync_override(self) -> Option<u64> {
-        self.min_in_sync
-            .filter(|count| Some(*count) != self.default_min_in_sync)
-    }
-}
 
 impl Comparison<'_> {
     /// Returns the topics whose replication matters: the side topics and their origins.

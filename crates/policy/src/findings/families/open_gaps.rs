@@ -44,10 +44,7 @@ fn decompression_too_small(
     let (main, topic) = (&*family.main, &*member.topic);
     let (_, needed) = comparison.decompression_gap(main, topic)?;
     let value = |name: &str| {
-        let setting = comparison
-            .topic(name)?
-            .max_decompressed_message_bytes
-            .as_ref()?;
+        let setting = comparison.topic(name)?.max_decompressed_message_bytes()?;
         Some(ComparedValue::new(
             name,
             KEY,
@@ -224,8 +221,8 @@ fn raise_topic(comparison: &Comparison<'_>, member: &Member, needed: u64) -> Fix
     let mut configs = Vec::new();
     if let Some(facts) = comparison.topic(&member.topic) {
         for (key, setting) in [
-            (SEGMENT_BYTES, &facts.segment_bytes),
-            (MAX_MESSAGE_BYTES, &facts.max_message_bytes),
+            (SEGMENT_BYTES, facts.segment_bytes()),
+            (MAX_MESSAGE_BYTES, facts.max_message_bytes()),
         ] {
             if setting
                 .as_ref()

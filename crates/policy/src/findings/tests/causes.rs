@@ -7,12 +7,13 @@ use super::*;
 #[test]
 fn one_cause_is_one_finding_whose_fix_covers_every_topic() {
     for count in [1, 5, 6, 286] {
-        let topic = |number: usize| TopicFacts {
-            compression_type: Some(Setting::of(
+        let topic = |number: usize| {
+            let mut topic = TopicFacts::unknown(format!("t{number:03}").into(), false);
+            topic.edit().compression_type = Some(Setting::of(
                 CompressionType::Stored(Codec::Zstd),
                 SettingSource::Topic,
-            )),
-            ..TopicFacts::unknown(format!("t{number:03}").into(), false)
+            ));
+            topic
         };
         let facts = ClusterFacts {
             topics: (0..count).map(topic).collect(),
@@ -100,18 +101,23 @@ fn more_topics_with_the_same_problems_add_no_finding() {
         Some(Setting::of(value, SettingSource::Topic))
     }
     let changes: [fn(&mut TopicFacts); 6] = [
-        |topic| topic.kept.retention_ms = set(if topic.name.len() == 4 { -1 } else { 1 << 40 }),
-        |topic| topic.kept.retention_ms = set(1 << 40),
         |topic| {
-            topic.kept.cleanup = set(Cleanup {
+            topic.edit().retention.retention_ms =
+                set(if topic.name.len() == 4 { -1 } else { 1 << 40 })
+        },
+        |topic| topic.edit().retention.retention_ms = set(1 << 40),
+        |topic| {
+            topic.edit().retention.cleanup = set(Cleanup {
                 deletes: false,
                 compacts: true,
             })
         },
-        |topic| topic.max_decompressed_message_bytes = set(100_000 / topic.name.len() as u64),
-        |topic| topic.segment_bytes = set(100_000),
         |topic| {
-            topic.compression_type = set(if topic.name.len() == 4 {
+            topic.edit().max_decompressed_message_bytes = set(100_000 / topic.name.len() as u64)
+        },
+        |topic| topic.edit().segment_bytes = set(100_000),
+        |topic| {
+            topic.edit().compression_type = set(if topic.name.len() == 4 {
                 CompressionType::Stored(Codec::Gzip)
             } else {
                 CompressionType::Producer
@@ -154,11 +160,12 @@ fn more_topics_with_the_same_problems_add_no_finding() {
         ] {
             let [one, many] = [1, 12].map(|count| {
                 let facts = numbered(count, suffixes, |mut topic| {
-                    topic.kept.cleanup = set(Cleanup {
+                    topic.edit().retention.cleanup = set(Cleanup {
                         deletes: true,
                         compacts: false,
                     });
-                    (topic.kept.retention_ms, topic.kept.segment_ms) = (set(1_000), set(1_000));
+                    topic.edit().retention.retention_ms = set(1_000);
+                    topic.edit().retention.segment_ms = set(1_000);
                     change(&mut topic);
                     topic
                 });
@@ -258,7 +265,7 @@ fn detected_families_with_default_limits_get_one_short_finding_whose_fix_or_igno
 fn the_example_for_a_detected_family_declares_all_its_members_and_removes_its_finding() {
     let mut facts = numbered(2, &["", "-dlt", "-retry-0", "-retry-1"], |topic| topic);
     for member in facts.topics.iter_mut().filter(|topic| topic.name.len() > 4) {
-        member.max_message_bytes = Some(Setting::of(2 * MIB, SettingSource::Topic));
+        member.edit().max_message_bytes = Some(Setting::of(2 * MIB, SettingSource::Topic));
     }
     let fix = first(FindingRule::FamilyWriterTooSmall, "", &facts)
         .unwrap()

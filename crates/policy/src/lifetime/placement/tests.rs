@@ -2,7 +2,7 @@
 
 use super::SettingsLookup::{Absent, Denied, Known, Unread};
 use super::*;
-use crate::lifetime::{RetentionSettings, StorageSettings};
+use crate::settings::{Cleanup, Retention, Setting, SettingSource, TopicSettings};
 use crate::testing::policy;
 
 const DAY_MS: i64 = 86_400_000;
@@ -12,15 +12,18 @@ const DECLARED: &str = "{main: orders, dead_letter: [parked]}";
 const TRUSTING: &str = "{main: orders, dead_letter: [parked], trust_tickets: true}";
 const TOPICS: [&str; 4] = ["orders", "orders-dlt", "parked", "lone.dlq"];
 
-fn settings(retention_ms: i64, compacts: bool) -> StorageSettings {
-    StorageSettings {
-        retention: RetentionSettings {
-            retention_ms: Some(retention_ms),
-            segment_ms: Some(7 * DAY_MS),
-            cleanup: Some((true, compacts)),
+fn settings(retention_ms: i64, compacts: bool) -> Arc<TopicSettings> {
+    let (deletes, source) = (true, SettingSource::Topic);
+    Arc::new(TopicSettings {
+        retention: Retention {
+            retention_ms: Some(Setting::of(retention_ms, source)),
+            segment_ms: Some(Setting::of(7 * DAY_MS, source)),
+            cleanup: Some(Setting::of(Cleanup { deletes, compacts }, source)),
+            uses_append_time: None,
         },
-        uncompressed_limit_bytes: Some(1_000_000),
-    }
+        max_message_bytes: Some(Setting::of(1_000_000, source)),
+        ..TopicSettings::default()
+    })
 }
 
 fn days(days: i64) -> SettingsLookup {
@@ -51,7 +54,13 @@ fn policies(family: &str, topics: &[&str]) -> [Policy; 2] {
 
 /// Returns a row of the table. Only the topic `special` has other settings than Kafka's defaults.
 fn row(family: &str, topic: &str, (special, lookup): (&str, SettingsLookup)) -> [Placement; 2] {
-    let settings_of = |name: &str| if name == special { lookup } else { days(7) };
+    let settings_of = |name: &str| {
+        if name == special {
+            lookup.clone()
+        } else {
+            days(7)
+        }
+    };
     policies(family, &TOPICS).map(|policy| policy.placement(topic, settings_of).unwrap())
 }
 
@@ -63,7 +72,7 @@ fn values_expire_only_if_the_store_outlasts_the_retention_a_segment_and_a_day() 
         (Known(settings(8 * DAY_MS + 1, false)), true),
         (Known(settings(-1, false)), true),
         (compacted(), true),
-        (Denied(compacted().last_read()), true),
+        (compacted().denied(), true),
     ] {
         let expected = if outlives {
             [REFERENCE, limited("orders", None)]
@@ -71,7 +80,7 @@ fn values_expire_only_if_the_store_outlasts_the_retention_a_segment_and_a_day() 
             [AGE, AGE]
         };
         assert_eq!(
-            row("", "orders", ("orders", lookup)),
+            row("", "orders", ("orders", lookup.clone())),
             expected,
             "{lookup:?}"
         );
@@ -92,7 +101,10 @@ fn an_outliving_member_is_a_last_resort_unless_it_is_compacted_and_only_detected
         } else {
             limited(topic, None)
         };
-        assert_eq!(row(DECLARED, topic, (topic, lookup)), [REFERENCE, without]);
+        assert_eq!(
+            row(DECLARED, topic, (topic, lookup.clone())),
+            [REFERENCE, without]
+        );
     }
 }
 
@@ -114,7 +126,7 @@ fn only_a_declared_member_that_outlives_the_objects_limits_its_main_topic() {
 fn a_member_is_never_limited_by_its_own_members() {
     let chain = |family: &str| format!("{{main: lone.dlq, retry: [orders]}}, {family}");
     let special = ("parked", days(30));
-    assert_eq!(row(&chain(DECLARED), "orders", special), [AGE, AGE]);
+    assert_eq!(row(&chain(DECLARED), "orders", special.clone()), [AGE, AGE]);
     assert_eq!(
         row(&chain(TRUSTING), "orders", special),
         [REFERENCE, Placement::LastResort("parked".into())]
@@ -123,17 +135,19 @@ fn a_member_is_never_limited_by_its_own_members() {
 
 #[test]
 fn denied_and_unreported_settings_choose_the_reference_store_if_there_is_one() {
-    let unreported = StorageSettings {
-        retention: RetentionSettings::default(),
-        uncompressed_limit_bytes: None,
-    };
-    for lookup in [Denied(None), Denied(days(7).last_read()), Known(unreported)] {
-        assert_eq!(row("", "orders", ("orders", lookup)), [REFERENCE, AGE]);
+    for lookup in [Denied(None), days(7).denied(), Known(Arc::default())] {
         assert_eq!(
-            row(TRUSTING, "orders", ("parked", lookup)),
+            row("", "orders", ("orders", lookup.clone())),
             [REFERENCE, AGE]
         );
-        assert_eq!(row(DECLARED, "orders", ("parked", lookup)), [AGE, AGE]);
+        assert_eq!(
+            row(TRUSTING, "orders", ("parked", lookup.clone())),
+            [REFERENCE, AGE]
+        );
+        assert_eq!(
+            row(DECLARED, "orders", ("parked", lookup.clone())),
+            [AGE, AGE]
+        );
     }
 }
 
@@ -170,7 +184,13 @@ fn an_unlisted_member_counts_only_if_it_is_hidden_and_there_is_a_reference_store
         (Denied(None), REFERENCE),
         (Unread, REFERENCE),
     ] {
-        let settings_of = |name: &str| if name == "parked" { lookup } else { days(7) };
+        let settings_of = |name: &str| {
+            if name == "parked" {
+                lookup.clone()
+            } else {
+                days(7)
+            }
+        };
         let placements =
             policies(TRUSTING, &["orders"]).map(|it| it.placement("orders", settings_of).unwrap());
         assert_eq!(placements, [with_store, AGE]);

@@ -1,7 +1,8 @@
 //! Tests `explain` with at least twenty cases from public reports.
 
 use sizegate_policy::explain::{AdviceState, Party, Question};
-use sizegate_policy::findings::{Setting, SettingSource, Synonym, TopicFacts};
+use sizegate_policy::facts::TopicFacts;
+use sizegate_policy::settings::{Setting, SettingSource, Synonym};
 use sizegate_protocol::vocabulary::{Codec, CompressionType};
 
 use super::{MIB, answered, ask, own, topic, with};
@@ -109,8 +110,8 @@ fn cases() -> Vec<Case> {
         Case {
             report: "broker message.max.bytes raised, topic created earlier with an override of its own: still refused",
             yaml: "",
-            topics: vec![TopicFacts {
-                max_message_bytes: Setting::new(vec![
+            topics: vec![super::edited(topic("orders"), |it| {
+                it.max_message_bytes = Setting::new(vec![
                     Synonym {
                         value: 1_000_012,
                         source: SettingSource::Topic,
@@ -119,9 +120,8 @@ fn cases() -> Vec<Case> {
                         value: 10 * MIB,
                         source: SettingSource::Static,
                     },
-                ]),
-                ..topic("orders")
-            }],
+                ])
+            })],
             question: ask(1_000_000),
             refused_by: Some(Us),
             verdict: &["which allows 1,000,012 (topic)"],
@@ -335,13 +335,12 @@ fn cases() -> Vec<Case> {
         Case {
             report: "redpanda 31362, KAFKA: gzip to a topic with compression.type=uncompressed is checked as stored",
             yaml: "",
-            topics: vec![TopicFacts {
-                compression_type: Some(Setting::of(
+            topics: vec![super::edited(topic("orders"), |it| {
+                it.compression_type = Some(Setting::of(
                     CompressionType::Stored(Codec::None),
                     SettingSource::Topic,
-                )),
-                ..topic("orders")
-            }],
+                ))
+            })],
             question: with(ask(1_880_000), |q| {
                 q.compressed_bytes = Some(513_774);
                 q.max_request_size = Some(8 * MIB);
@@ -357,10 +356,9 @@ fn cases() -> Vec<Case> {
         Case {
             report: "RECORD_LIST_TOO_LARGE although max.message.bytes was raised: the cause is segment.bytes",
             yaml: "",
-            topics: vec![TopicFacts {
-                segment_bytes: Some(Setting::of(MIB, SettingSource::Topic)),
-                ..own("orders", 2 * MIB)
-            }],
+            topics: vec![super::edited(own("orders", 2 * MIB), |it| {
+                it.segment_bytes = Some(Setting::of(MIB, SettingSource::Topic))
+            })],
             question: with(ask(1_500_000), |q| q.max_request_size = Some(8 * MIB)),
             refused_by: Some(Us),
             verdict: &["which allows 1,048,576 (segment)", "broker (segment.bytes)"],

@@ -2,7 +2,8 @@
 //! revert or make ineffective.
 
 use sizegate_policy::explain::Question;
-use sizegate_policy::findings::{Cleanup, Setting, SettingSource, TopicFacts};
+use sizegate_policy::facts::TopicFacts;
+use sizegate_policy::settings::{Cleanup, Setting, SettingSource};
 
 use super::{MIB, answered, ask, own, topic, with};
 
@@ -16,7 +17,7 @@ fn sent_by(client: &str, value_bytes: u64) -> Question {
 
 pub fn with_cleanup(name: &str, policy: &str) -> TopicFacts {
     let mut facts = topic(name);
-    facts.kept.cleanup = Some(Setting::of(
+    facts.edit().retention.cleanup = Some(Setting::of(
         Cleanup::read(policy).unwrap(),
         SettingSource::Topic,
     ));

@@ -244,7 +244,7 @@ fn cause(
     let topic = &sent.topic;
     let learned = topic.known.as_ref().and_then(|known| known.learned());
     if error_code == INVALID_RECORD {
-        let limit = learned?.max_decompressed_message_bytes?.bytes;
+        let limit = learned?.decompressed_limit_bytes()?;
         return Some(Cause::new(
             too_large_decompressed(sent, limit)?,
             less(sent, library, None),
@@ -259,7 +259,7 @@ fn cause(
         ));
     }
     let limit = topic.own_limit();
-    let stored = match learned.and_then(|learned| learned.compression_type) {
+    let stored = match learned.and_then(|learned| learned.compression()) {
         Some(CompressionType::Stored(codec)) => Some(codec),
         Some(CompressionType::Producer) | None => None,
     };

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{OptionFuture, join, join_all};
-use sizegate_cluster::{Cluster, LimitsError, Lookup, TopicLimit, TopicName};
+use sizegate_cluster::{Cluster, LimitsError, Lookup, TopicName};
 use sizegate_policy::Policy;
-use sizegate_policy::lifetime::{Placement, SettingsLookup};
+use sizegate_policy::lifetime::Placement;
+use sizegate_policy::settings::{SettingsLookup, TopicSettings};
 use tokio::time::timeout_at;
 
 use crate::clock;
@@ -110,7 +111,7 @@ impl Settings {
     pub(super) fn of(&self, batch: &ToRewrite, name: &str) -> SettingsLookup {
         let cached = self.cluster.settings(name);
         match self.found.get(name) {
-            Some(Lookup::Hidden) => SettingsLookup::Denied(cached.last_read()),
+            Some(Lookup::Hidden) => cached.denied(),
             // The broker may have created the batch's own topic since it answered.
             Some(Lookup::Absent) if name != &*batch.topic.name => SettingsLookup::Absent,
             _ => cached,
@@ -149,7 +150,11 @@ impl Settings {
     }
 
     /// Returns a topic's limits at the batch's broker, if they were recent when the request began to read them.
-    pub(super) fn recent_limits(&self, batch: &ToRewrite, name: &str) -> Option<TopicLimit> {
+    pub(super) fn recent_limits(
+        &self,
+        batch: &ToRewrite,
+        name: &str,
+    ) -> Option<Arc<TopicSettings>> {
         let max_age = MAX_SETTINGS_AGE.saturating_add(clock::since(self.began));
         self.cluster
             .known_limits(&*self.cluster.topic(name)?, batch.node_id, max_age)

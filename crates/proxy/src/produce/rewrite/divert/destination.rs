@@ -78,7 +78,7 @@ pub(super) async fn destination(
     Ok(Destination {
         topic: name,
         limit_bytes: limit.map_or(u64::MAX, |(bytes, _)| bytes),
-        compression: limits.and_then(|limits| limits.compression_type),
+        compression: limits.and_then(|limits| limits.compression()),
         placeholder,
     })
 }

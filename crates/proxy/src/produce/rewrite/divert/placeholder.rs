@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sizegate_config::PLACEHOLDER_HEADER;
-use sizegate_policy::lifetime::SettingsLookup;
+use sizegate_policy::settings::SettingsLookup;
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::inspect::{Scratch, safe_alone_bytes};
 use sizegate_ticket::{OpenBatch, Replacement, RewriteError, Subset};

@@ -102,9 +102,7 @@ pub(super) fn is_stored_unchanged(job: &Job, open: &OpenBatch, largest_record_by
     else {
         return false;
     };
-    let decompressed = topic
-        .learned()
-        .and_then(|it| it.max_decompressed_message_bytes);
+    let decompressed = topic.learned().and_then(|it| it.decompressed_limit_bytes());
     let decompressed = decompressed.filter(|_| facts.codec != Some(Codec::None));
     let fits_converted = || match topic.compression_type_at(node.as_deref()) {
         Some(CompressionType::Stored(codec)) if Some(codec) != facts.codec => {
@@ -117,6 +115,6 @@ pub(super) fn is_stored_unchanged(job: &Job, open: &OpenBatch, largest_record_by
         _ => true,
     };
     facts.wire_bytes <= limit_bytes.min(batch.max_sendable_bytes)
-        && decompressed.is_none_or(|limit| largest_record_bytes <= limit.bytes)
+        && decompressed.is_none_or(|bytes| largest_record_bytes <= bytes)
         && fits_converted()
 }

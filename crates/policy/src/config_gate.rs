@@ -1,66 +1,97 @@
-//! Finds the objections to a config request's entries, without side effects.
+//! Evaluates the `config` gate: finds the objections to a config request's entries, without side effects.
 //!
 //! An entry is checked against its rule's `topic_config`, against the families that it would affect, and against the
-//! retention of its topic's objects. The checks themselves are in `sizegate-policy`.
+//! retention of its topic's objects (`retention`). `state` derives the configs before and after it.
+//!
+//! Invariant: the proxy and `explain --set` both call [`Review::find`], and neither has a copy of it.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::sync::Arc;
-use std::time::Duration;
+mod retention;
+mod state;
+
+use std::collections::{BTreeMap, HashMap, hash_map};
 
 use sizegate_config::{Rule, TopicConfig};
-use sizegate_policy::families::opening;
-use sizegate_policy::findings::{ClusterFacts, TopicFacts};
-use sizegate_policy::retention_gate::{self, RetentionChange};
-use sizegate_policy::topic_config::{Breach, KnownConfigs};
-use sizegate_policy::{
-    ClientRules, ConfigChange, ConfigRequestKind, Enforcement, Policy, Refusal, findings,
-    topic_config,
-};
 use sizegate_protocol::vocabulary::Action;
 
-use super::lookup::{ConfigLookup, LookupResult};
-use super::request::ConfigRequest;
-use crate::shared::Shared;
+use self::retention::RetentionChange;
+pub use self::retention::{RetentionKey, governs_retention, with_cleanup, without_cleanup};
+pub use self::state::breaches_in_force;
+use crate::facts::{ClusterFacts, TopicFacts};
+use crate::families::opening;
+use crate::refusal::Refusal;
+use crate::rules::Policy;
+use crate::rules::clients::ClientRules;
+use crate::topic_config::{self, Breach, ConfigChange, ConfigOp, ConfigRequestKind};
+use crate::violation::Enforcement;
 
-/// The delay before the first lookup. Brokers report a change up to tens of milliseconds after acknowledging it, and
-/// the lookup must see every change that was acknowledged before this request arrived.
-const PROPAGATION_DELAY: Duration = Duration::from_millis(100);
+/// The part of a request that concerns one topic or broker.
+#[derive(Debug)]
+pub struct Entry {
+    /// The change of the configs that a rule may govern.
+    pub change: ConfigChange,
+    /// The change without `internal.segment.bytes`, which hides `segment.bytes` only until it is deleted.
+    pub underneath: Option<ConfigChange>,
+    /// The operations on the retention settings.
+    pub retention_ops: Vec<(RetentionKey, ConfigOp)>,
+}
+
+impl Entry {
+    fn layers(&self) -> impl Iterator<Item = &ConfigChange> {
+        std::iter::once(&self.change).chain(&self.underneath)
+    }
+
+    /// Returns whether the entry may change a topic's retention.
+    pub fn sets_retention(&self) -> bool {
+        !self.change.is_broker
+            && (!self.retention_ops.is_empty() || self.change.manner == ConfigRequestKind::Replace)
+    }
+}
 
 /// A reason to refuse one entry, or to report it as observed.
-pub(super) struct Objection {
-    pub(super) refusal: Refusal,
-    /// The objection depends on settings that were read from the cluster.
-    pub(super) uses_lookup: bool,
-    pub(super) action: Action,
+#[derive(Debug)]
+pub struct Objection {
+    /// The message.
+    pub refusal: Refusal,
+    /// Whether the objection depends on settings that were read from the cluster.
+    pub uses_lookup: bool,
+    /// `reject` or `observe`.
+    pub action: Action,
 }
 
 impl Objection {
-    pub(super) fn rejects(&self) -> bool {
+    /// Returns whether the entry is refused.
+    pub fn rejects(&self) -> bool {
         self.action != Action::Observe
     }
 }
 
 /// The evaluation of one request.
-pub(super) struct Review<'a> {
-    pub(super) shared: &'a Shared,
-    pub(super) policy: &'a Policy,
-    pub(super) client: &'a ClientRules,
-    pub(super) facts: Option<&'a LookupResult>,
-    pub(super) request: ConfigRequest,
+pub struct Review<'a> {
+    /// The policy whose rules apply.
+    pub policy: &'a Policy,
+    /// The policy with the families that would exist after the request.
+    pub related: &'a Policy,
+    /// The client's rules in `policy`.
+    pub client: &'a ClientRules,
+    /// The settings of the request's topics, their families and the brokers; `None` if they were not read.
+    pub cluster: Option<&'a ClusterFacts>,
+    /// The entries that can be governed, by their index in the request.
+    pub entries: &'a BTreeMap<usize, Entry>,
+    /// Returns the id of a new refusal.
+    pub next_id: &'a dyn Fn() -> String,
 }
 
 /// The objections, by entry index.
-pub(super) type Objections = HashMap<usize, Objection>;
+pub type Objections = HashMap<usize, Objection>;
 
 /// Records an objection to an entry. The first one counts, except that a rejection replaces an observation.
 fn add_objection(objections: &mut Objections, index: usize, objection: Objection) {
     match objections.entry(index) {
-        Entry::Occupied(mut known) if objection.rejects() && !known.get().rejects() => {
+        hash_map::Entry::Occupied(mut known) if objection.rejects() && !known.get().rejects() => {
             known.insert(objection);
         }
-        Entry::Occupied(_) => {}
-        Entry::Vacant(vacant) => {
+        hash_map::Entry::Occupied(_) => {}
+        hash_map::Entry::Vacant(vacant) => {
             vacant.insert(objection);
         }
     }
@@ -86,11 +117,8 @@ impl<'a> Review<'a> {
         governing.collect()
     }
 
-    /// Returns the lookup that must come before any decision, if one is needed.
-    pub(super) fn first_lookup(&self) -> Option<ConfigLookup> {
-        if self.facts.is_some() {
-            return None;
-        }
+    /// Returns whether the cluster must be read before [`Review::find`] can decide.
+    pub fn needs_cluster(&self) -> bool {
         let needs_lookup = |change: &ConfigChange| {
             let may_open = self.policy.names_families()
                 && !change.is_broker
@@ -102,46 +130,28 @@ impl<'a> Review<'a> {
                         || !topic_config::breaches(change, governed, None).is_empty()
                 })
         };
-        let needed = self.request.entries().any(|(index, change)| {
-            self.request.layers(index, change).any(needs_lookup)
-                || self.governs_retention(index, change)
-        });
-        needed.then(|| self.new_lookup(0))
+        (self.entries.values())
+            .any(|entry| entry.layers().any(needs_lookup) || self.governs_retention(entry))
     }
 
-    pub(super) fn new_lookup(&self, lookups: usize) -> ConfigLookup {
-        let topics = self
-            .request
-            .entries()
-            .filter(|(_, change)| !change.is_broker);
-        ConfigLookup {
-            topics: topics.map(|(_, change)| Arc::clone(&change.name)).collect(),
-            delay: PROPAGATION_DELAY,
-            lookups,
-            guard: self.facts.and_then(LookupResult::guard),
-        }
-    }
-
-    fn cluster(&self) -> Option<&'a ClusterFacts> {
-        self.facts.and_then(|facts| facts.cluster.as_ref())
-    }
-
-    pub(super) fn topic(&self, name: &str) -> Option<&'a TopicFacts> {
-        self.cluster()?.topic(name)
+    /// Returns a topic's settings, if the cluster has the topic.
+    pub fn topic(&self, name: &str) -> Option<&'a TopicFacts> {
+        self.cluster?.topic(name)
     }
 
     /// Checks the rules, the families and ticket retention, in that order. Also returns whether any of them applies to
     /// the request.
-    pub(super) fn find(&self) -> (Objections, bool) {
+    pub fn find(&self) -> (Objections, bool) {
         let mut objections = Objections::new();
         let mut is_governed = false;
-        for (index, change) in self.request.entries() {
-            let known = self.known(change);
+        for (&index, entry @ Entry { change, .. }) in self.entries {
+            let known = self
+                .cluster
+                .map(|facts| state::configs_before_change(change, facts));
             for (rule, governed) in self.rules(change) {
                 is_governed = true;
-                let mut layers = self
-                    .request
-                    .layers(index, change)
+                let mut layers = entry
+                    .layers()
                     .map(|layer| topic_config::breaches(layer, governed, known.as_ref()));
                 let breaches = layers
                     .find(|breaches| !breaches.is_empty())
@@ -175,7 +185,7 @@ impl<'a> Review<'a> {
         if breaches.is_empty() {
             return None;
         }
-        let id = self.shared.next_refusal_id();
+        let id = (self.next_id)();
         let refusal = topic_config::refusal(id, enforcement(action), change, breaches, rule)?;
         Some(Objection {
             refusal,
@@ -186,21 +196,18 @@ impl<'a> Review<'a> {
 
     /// Adds objections to changes that would open a gap in a family. Returns whether any family is affected.
     fn check_families(&self, objections: &mut Objections) -> bool {
-        let Some(facts) = self.facts.filter(|_| self.policy.names_families()) else {
+        let Some(facts) = self.cluster.filter(|_| self.policy.names_families()) else {
             return false;
         };
-        let families = facts.policy.families();
         let mut step_entries = Vec::new();
         let mut steps = Vec::new();
-        for (index, change) in self.request.entries() {
+        for (&index, Entry { change, .. }) in self.entries {
             let is_refused = objections.get(&index).is_some_and(Objection::rejects);
             // Refused entries change nothing. Brokers also refuse duplicate entries, and do not create an existing
             // topic.
-            let is_step = !change.is_broker && !is_refused && facts.is_in_family(&change.name);
-            let step = self
-                .cluster()
-                .and_then(|facts| findings::governed::topic_change(change, facts));
-            if let Some(step) = step.filter(|_| is_step) {
+            let is_step =
+                !change.is_broker && !is_refused && self.related.families().contains(&change.name);
+            if let Some(step) = state::topic_change(change, facts).filter(|_| is_step) {
                 step_entries.push((index, change));
                 steps.push(step);
             }
@@ -208,9 +215,9 @@ impl<'a> Review<'a> {
         if steps.is_empty() {
             return false;
         }
-        let known = |topic: &str| self.topic(topic).map(findings::governed::in_force);
-        let verdict = opening::judge(&facts.policy, &steps, &known);
-        let headroom = families.headroom_bytes();
+        let known = |topic: &str| self.topic(topic).map(state::in_force);
+        let verdict = opening::judge(self.related, &steps, &known);
+        let headroom = self.related.families().headroom_bytes();
         let refused = verdict.refused.iter().map(|gap| (gap, Action::Reject));
         let warned = verdict.warned.iter().map(|gap| (gap, Action::Observe));
         for ((step_index, opened), action) in refused.chain(warned) {
@@ -225,7 +232,7 @@ impl<'a> Review<'a> {
                 Some(rule) => self.action(rule.action),
                 None => self.action(action),
             };
-            let id = self.shared.next_refusal_id();
+            let id = (self.next_id)();
             let refusal = opening::refusal(id, enforcement(action), change, step, opened, headroom);
             if let Some(refusal) = refusal {
                 add_objection(
@@ -242,54 +249,37 @@ impl<'a> Review<'a> {
         true
     }
 
-    /// Returns the policy with the families that the lookup found, once there is a lookup.
-    fn current_policy(&self) -> &'a Policy {
-        self.facts.map_or(self.policy, |facts| &facts.policy)
-    }
-
     /// Returns whether the entry sets the retention of a topic whose tickets restrict it.
-    fn governs_retention(&self, index: usize, change: &ConfigChange) -> bool {
-        self.sets_retention(index, change)
-            && retention_gate::is_governed(self.current_policy(), &change.name)
-    }
-
-    fn sets_retention(&self, index: usize, change: &ConfigChange) -> bool {
-        !change.is_broker
-            && (!self.request.retention_ops(index).is_empty()
-                || change.manner == ConfigRequestKind::Replace)
-    }
-
-    /// Returns whether the request sets the retention of a topic that holds tickets, whatever its rule says now.
-    pub(super) fn affects_stored_tickets(&self) -> bool {
-        self.request.entries().any(|(index, change)| {
-            self.sets_retention(index, change) && self.shared.holds_tickets(&change.name)
-        })
+    fn governs_retention(&self, entry: &Entry) -> bool {
+        entry.sets_retention() && governs_retention(self.related, &entry.change.name)
     }
 
     /// Adds objections to changes that would keep tickets longer than their objects. Returns whether any entry sets the
     /// retention of a topic with tickets.
     fn check_retention(&self, objections: &mut Objections) -> bool {
         let mut is_affected = false;
-        for (index, change) in self.request.entries() {
-            if !self.governs_retention(index, change) {
-                continue;
-            }
+        for (&index, entry @ Entry { change, .. }) in self
+            .entries
+            .iter()
+            .filter(|(_, it)| self.governs_retention(it))
+        {
             is_affected = true;
-            let topic = self.topic(&change.name);
-            // Skip a change to an unknown topic and the creation of an existing one.
-            if objections.get(&index).is_some_and(Objection::rejects)
-                || (change.manner == ConfigRequestKind::Create) == topic.is_some()
-            {
+            // The broker refuses to create a topic that exists, and to change one that does not. A hidden topic may exist.
+            let has_no_effect = match change.manner {
+                ConfigRequestKind::Create => self.topic(&change.name).is_some(),
+                _ => (self.cluster)
+                    .is_some_and(|it| it.absent.iter().any(|name| **name == *change.name)),
+            };
+            if has_no_effect || objections.get(&index).is_some_and(Objection::rejects) {
                 continue;
             }
             let retention = RetentionChange {
                 change,
-                ops: self.request.retention_ops(index),
-                cluster: self.cluster(),
+                ops: &entry.retention_ops,
+                cluster: self.cluster,
             };
             let action = self.action(Action::Reject);
-            let id = || self.shared.next_refusal_id();
-            let refusal = retention.review(self.current_policy(), enforcement(action), id);
+            let refusal = retention.review(self.related, enforcement(action), self.next_id);
             if let Some(refusal) = refusal {
                 add_objection(
                     objections,
@@ -305,19 +295,11 @@ impl<'a> Review<'a> {
         is_affected
     }
 
-    /// Returns the current configs of an entry's resource, or `None` if the cluster was not read.
-    fn known(&self, change: &ConfigChange) -> Option<KnownConfigs> {
-        Some(findings::governed::configs_before_change(
-            change,
-            self.cluster()?,
-        ))
-    }
-
     /// Applies an objection to every entry for the same resource, so that all of them pass or none does. Brokers refuse
     /// a resource that is named twice, but old ones use the last entry.
-    pub(super) fn extend_to_duplicates(&self, objections: &mut Objections) {
+    pub fn extend_to_duplicates(&self, objections: &mut Objections) {
         let mut by_name: HashMap<(bool, &str), Vec<usize>> = HashMap::new();
-        for (index, change) in self.request.entries() {
+        for (&index, Entry { change, .. }) in self.entries {
             let key = (change.is_broker, &*change.name);
             by_name.entry(key).or_default().push(index);
         }

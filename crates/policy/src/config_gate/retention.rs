@@ -8,22 +8,93 @@
 use std::time::Duration;
 
 use sizegate_config::Rule;
-use sizegate_protocol::vocabulary::{Field, Fields, LimitSource};
+use sizegate_protocol::vocabulary::{Field, Fields, LimitSource, labelled};
 use sizegate_ticket::{RetentionRequirement, StoreKind};
 
-use crate::findings::{ClusterFacts, Setting, TopicFacts};
-use crate::lifetime::{Outliving, Placement, RetentionKey, SettingsLookup, retention_shortfall};
+use crate::facts::{ClusterFacts, TopicFacts};
+use crate::lifetime::{Outliving, Placement};
 use crate::refusal::{MAX_NAME_BYTES, Message, Refusal, Role, field_value};
 use crate::rules::Policy;
+use crate::settings::{Cleanup, Retention, Setting, SettingSource, SettingsLookup};
 use crate::topic_config::{
     ConfigChange, ConfigOp, ConfigRequestKind, ConfigValue, TailFields, finish_refusal,
     state_violation,
 };
 use crate::violation::Enforcement;
 
+labelled! {
+    /// A config that determines how long a topic retains records.
+    RetentionKey {
+        /// The retention time; −1 means forever.
+        RetentionMs = "retention.ms",
+        /// The time for which a segment is written to.
+        SegmentMs = "segment.ms",
+        /// The policy for old records.
+        CleanupPolicy = "cleanup.policy",
+    }
+}
+
+impl RetentionKey {
+    /// Returns the source of this config's value, if the value is known.
+    fn source_in(self, retention: &Retention) -> Option<SettingSource> {
+        match self {
+            Self::RetentionMs => retention.retention_ms.as_ref().map(Setting::source),
+            Self::SegmentMs => retention.segment_ms.as_ref().map(Setting::source),
+            Self::CleanupPolicy => retention.cleanup.as_ref().map(Setting::source),
+        }
+    }
+}
+
+/// Returns the `cleanup.policy` to evaluate after an append operation, regardless of the previous value: with `compact`, records
+/// remain forever. Returns `None` if the operation cannot extend retention.
+pub fn with_cleanup(appended: &str) -> Option<String> {
+    Cleanup::read(appended)?
+        .compacts
+        .then(|| "compact,delete".to_owned())
+}
+
+/// Returns the `cleanup.policy` to evaluate after a subtract operation: without `delete`, records remain forever. Returns `None`
+/// if the operation cannot extend retention.
+pub fn without_cleanup(subtracted: &str) -> Option<String> {
+    Cleanup::read(subtracted)?.deletes.then(String::new)
+}
+
+/// Returns the retention after these operations. A deleted key takes its value from `inherited`.
+fn apply(
+    mut retention: Retention,
+    ops: &[(RetentionKey, ConfigOp)],
+    inherited: &Retention,
+) -> Retention {
+    fn after<T: Copy>(
+        op: &ConfigOp,
+        read: fn(&str) -> Option<T>,
+        inherited: Option<&Setting<T>>,
+    ) -> Option<Setting<T>> {
+        match op {
+            ConfigOp::Set(text) => Some(Setting::of(read(text.trim())?, SettingSource::Topic)),
+            ConfigOp::Delete => inherited.cloned(),
+        }
+    }
+    let ms = |text: &str| text.parse().ok();
+    for (key, op) in ops {
+        match key {
+            RetentionKey::RetentionMs => {
+                retention.retention_ms = after(op, ms, inherited.retention_ms.as_ref())
+            }
+            RetentionKey::SegmentMs => {
+                retention.segment_ms = after(op, ms, inherited.segment_ms.as_ref())
+            }
+            RetentionKey::CleanupPolicy => {
+                retention.cleanup = after(op, Cleanup::read, inherited.cleanup.as_ref())
+            }
+        }
+    }
+    retention
+}
+
 /// A request entry that changes a topic's retention settings.
 #[derive(Debug, Clone, Copy)]
-pub struct RetentionChange<'a> {
+pub(super) struct RetentionChange<'a> {
     /// The entry.
     pub change: &'a ConfigChange,
     /// The entry's operations on the retention settings.
@@ -34,7 +105,7 @@ pub struct RetentionChange<'a> {
 
 impl RetentionChange<'_> {
     /// Returns the refusal for this change, or `None` if it is allowed. `id` is called only for a refusal.
-    pub fn review(
+    pub(super) fn review(
         &self,
         policy: &Policy,
         enforcement: Enforcement,
@@ -45,16 +116,20 @@ impl RetentionChange<'_> {
         } = *self;
         let topic = cluster.and_then(|it| it.topic(&change.name));
         let (before, ops) = (
-            topic.map(|it| it.kept.settings()),
+            topic.map(|it| it.settings.retention().cloned().unwrap_or_default()),
             &self.effective_ops(topic),
         );
         let inherited = cluster.map(ClusterFacts::default_retention);
-        let after = before
-            .unwrap_or_default()
-            .after(ops, &inherited.unwrap_or_default());
+        let after = apply(
+            before.clone().unwrap_or_default(),
+            ops,
+            &inherited.unwrap_or_default(),
+        );
+        let is_unknown = |key: &RetentionKey| key.source_in(&after).is_none();
         let expiring = policy.expiring_tickets(&change.name);
         if let Some(rule) = fallback_rule(policy, &change.name) {
-            if !after.compacts() || before.is_some_and(|before| before.compacts()) {
+            if after.compacts() != Some(true) || topic.is_some_and(|it| it.settings.is_compacted())
+            {
                 return None;
             }
             let mut message = Message::default();
@@ -76,9 +151,14 @@ impl RetentionChange<'_> {
         if gets_no_expiring_ticket && policy.expiring_copies(&change.name).is_none() {
             return None;
         }
-        if let Some(need) = retention_shortfall(before.as_ref(), &after, kept) {
+        // An age of `None` is unlimited.
+        let age = |it: &Retention| it.min_age().unwrap_or(Duration::MAX);
+        let is_longer = before
+            .as_ref()
+            .is_none_or(|before| age(&after) > age(before));
+        if let Some(need) = after.shortfall(kept).filter(|_| is_longer) {
             let times = [RetentionKey::RetentionMs, RetentionKey::SegmentMs];
-            let unknown = Vec::from_iter(times.into_iter().filter(|key| !after.has(*key)));
+            let unknown = Vec::from_iter(times.into_iter().filter(is_unknown));
             return shortfall_refusal(
                 id(),
                 enforcement,
@@ -91,9 +171,10 @@ impl RetentionChange<'_> {
         }
         // No value is longer than an unlimited retention.
         let is_bounded = before.is_some_and(|before| before.min_age().is_some());
-        let is_unknown =
-            |(key, op): &&(RetentionKey, ConfigOp)| *op == ConfigOp::Delete && !after.has(*key);
-        let deletion @ (key, _) = ops.iter().filter(|_| is_bounded).find(is_unknown)?;
+        let mut deletions = ops
+            .iter()
+            .filter(|(_, op)| is_bounded && *op == ConfigOp::Delete);
+        let deletion @ (key, _) = deletions.find(|(key, _)| is_unknown(key))?;
         let mut message = Message::default();
         let problem = format!(
             "the topic holds tickets whose objects expire, and the {key} that it would inherit could not be \
@@ -115,16 +196,8 @@ impl RetentionChange<'_> {
 
     /// Returns the operations that change something. A request that replaces all overrides deletes those that it omits.
     fn effective_ops(&self, topic: Option<&TopicFacts>) -> Vec<(RetentionKey, ConfigOp)> {
-        fn is_override<T: Copy>(setting: Option<&Setting<T>>) -> Option<bool> {
-            setting.map(Setting::is_override)
-        }
         let is_override = |key: RetentionKey| {
-            let kept = &topic?.kept;
-            match key {
-                RetentionKey::RetentionMs => is_override(kept.retention_ms.as_ref()),
-                RetentionKey::SegmentMs => is_override(kept.segment_ms.as_ref()),
-                RetentionKey::CleanupPolicy => is_override(kept.cleanup.as_ref()),
-            }
+            Some(key.source_in(topic?.settings.retention()?)? == SettingSource::Topic)
         };
         let omitted = RetentionKey::ALL.iter().filter(|key| {
             self.change.manner == ConfigRequestKind::Replace
@@ -141,11 +214,11 @@ impl RetentionChange<'_> {
 
 /// Returns whether a topic already outlives the objects, so that none of its own values goes to an object that expires.
 fn is_already_protected(policy: &Policy, topic: &TopicFacts) -> bool {
-    let (name, settings) = (&*topic.name, topic.settings());
+    let (name, settings) = (&*topic.name, &topic.settings);
     let kept = policy.claim_rules().map(|claims| claims.retention());
     let settings_of = |other: &str| {
         if other == name {
-            settings
+            settings.clone()
         } else {
             SettingsLookup::Absent
         }
@@ -164,7 +237,7 @@ fn is_already_protected(policy: &Policy, topic: &TopicFacts) -> bool {
 }
 
 /// Returns whether the gate checks changes to a topic's retention settings.
-pub fn is_governed(policy: &Policy, topic: &str) -> bool {
+pub fn governs_retention(policy: &Policy, topic: &str) -> bool {
     policy.expiring_tickets(topic).is_some() || fallback_rule(policy, topic).is_some()
 }
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::RetentionKey::{CleanupPolicy, RetentionMs, SegmentMs};
 use super::*;
-use crate::findings::{BrokerFacts, Cleanup, ConfigLookup, SettingSource, TopicRetention};
-use crate::lifetime::RetentionSettings;
+use crate::config_gate::{Entry, Review};
+use crate::facts::BrokerFacts;
+use crate::rules::clients::ClientRules;
 
 const DAY_MS: i64 = 86_400_000;
 const REFERENCE_STORE: &str = "reference_store: 'file:///b'";
@@ -26,20 +27,21 @@ fn segment(days: i64) -> Op {
 
 /// Returns a cluster whose topics override only `retention.ms`. The broker's default is unknown if `default_days` is.
 fn cluster(days: i64, default_days: Option<i64>) -> ClusterFacts {
-    let topic = |name: &str| TopicFacts {
-        lookup: ConfigLookup::Read,
-        kept: TopicRetention {
+    let topic = |name: &str| {
+        let mut topic = TopicFacts::unknown(name.into(), false);
+        topic.edit().retention = Retention {
             retention_ms: Some(Setting::of(days * DAY_MS, SettingSource::Topic)),
             segment_ms: Some(Setting::of(7 * DAY_MS, SettingSource::Default)),
             cleanup: Cleanup::read("delete").map(|it| Setting::of(it, SettingSource::Default)),
             uses_append_time: None,
-        },
-        ..TopicFacts::unknown(name.into(), false)
+        };
+        topic
     };
     let broker = BrokerFacts {
-        default_retention: RetentionSettings {
-            retention_ms: default_days.map(|days| days * DAY_MS),
-            ..RetentionSettings::default()
+        default_retention: Retention {
+            retention_ms: default_days
+                .map(|days| Setting::of(days * DAY_MS, SettingSource::Default)),
+            ..Retention::default()
         },
         ..BrokerFacts::default()
     };
@@ -63,20 +65,26 @@ fn review(
          families: {{members: [{{main: orders, dead_letter: [parked], trust_tickets: true}}]}}"
     ));
     let names = ["orders", "orders-dlt", "parked"].map(Arc::<str>::from);
-    let change = &ConfigChange {
-        name: topic.into(),
-        is_broker: false,
-        manner,
-        ops: Vec::new(),
+    let entry = Entry {
+        change: ConfigChange {
+            name: topic.into(),
+            is_broker: false,
+            manner,
+            ops: Vec::new(),
+        },
+        underneath: None,
+        retention_ops: ops.to_vec(),
     };
-    let policy = policy.with_families_among(&names).unwrap();
-    let refusal = RetentionChange {
-        change,
-        ops,
+    let policy = &policy.with_families_among(&names).unwrap();
+    let review = Review {
+        policy,
+        related: policy,
+        client: &ClientRules::default(),
         cluster,
-    }
-    .review(&policy, Enforcement::Refused, String::new);
-    refusal.map(|refusal| refusal.text)
+        entries: &[(0, entry)].into(),
+        next_id: &String::new,
+    };
+    review.find().0.remove(&0).map(|it| it.refusal.text)
 }
 
 const CHANGE: (ConfigRequestKind, &str) = (ConfigRequestKind::Change, "orders");
@@ -171,8 +179,7 @@ fn a_key_that_is_inherited_keeps_its_value_whether_it_is_deleted_or_omitted() {
 
 #[test]
 fn appending_or_subtracting_cleanup_policies_matters_only_if_it_extends_retention() {
-    let with = |words| RetentionSettings::with_cleanup(words);
-    let without = |words| RetentionSettings::without_cleanup(words);
+    let (with, without) = (with_cleanup, without_cleanup);
     assert_eq!(with("compact").as_deref(), Some("compact,delete"));
     assert_eq!(with("delete, compact").as_deref(), Some("compact,delete"));
     assert_eq!(without("delete").as_deref(), Some(""));
@@ -196,5 +203,26 @@ fn a_new_topic_that_cannot_be_read_is_validated_against_the_settings_in_its_requ
             "{ops:?}"
         );
         assert_eq!(review("", Some(&cluster(7, Some(30))), create, &ops), None);
+    }
+}
+
+#[test]
+fn a_long_retention_is_refused_unless_the_topic_is_known_to_be_absent() {
+    let names = || vec!["orders".to_owned()];
+    let hidden = ClusterFacts {
+        hidden: names(),
+        ..ClusterFacts::default()
+    };
+    let absent = ClusterFacts {
+        absent: names(),
+        ..ClusterFacts::default()
+    };
+    for (cluster, is_refused) in [(Some(&hidden), true), (None, true), (Some(&absent), false)] {
+        assert_eq!(
+            review("", cluster, CHANGE, &[set(RetentionMs, -1)]).is_some(),
+            is_refused,
+            "{cluster:?}"
+        );
+        assert_eq!(review("", cluster, CHANGE, &[retention(7)]), None);
     }
 }

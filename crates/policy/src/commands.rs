@@ -48,7 +48,7 @@ impl Commands {
     }
 
     /// Creates a builder for a cluster whose address is unknown, with a placeholder for it.
-    pub(crate) fn for_server(placeholder: &str) -> Self {
+    pub fn for_server(placeholder: &str) -> Self {
         Self {
             kafka_args: format!("--bootstrap-server {placeholder}"),
             ..Self::default()
@@ -67,7 +67,7 @@ impl Commands {
     }
 
     /// Returns the command that sets configs of a topic.
-    pub(crate) fn set_topic(&self, topic: &str, configs: &[(&str, u64)]) -> String {
+    pub fn set_topic(&self, topic: &str, configs: &[(&str, u64)]) -> String {
         let configs: Vec<String> = configs
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
@@ -76,12 +76,12 @@ impl Commands {
     }
 
     /// Returns the command that removes a topic's override.
-    pub(crate) fn unset_topic(&self, topic: &str, key: &str) -> String {
+    pub fn unset_topic(&self, topic: &str, key: &str) -> String {
         self.alter_topic(topic, &format!("--delete-config {key}"))
     }
 
     /// Returns the command that sets a topic's `compression.type`.
-    pub(crate) fn set_compression(&self, topic: &str, value: &str) -> String {
+    pub fn set_compression(&self, topic: &str, value: &str) -> String {
         self.alter_topic(topic, &format!("--add-config compression.type={value}"))
     }
 
@@ -105,7 +105,7 @@ impl Commands {
     }
 
     /// Returns the command that sets a dynamic default for all brokers.
-    pub(crate) fn set_brokers(&self, key: &str, value: u64) -> String {
+    pub fn set_brokers(&self, key: &str, value: u64) -> String {
         format!(
             "kafka-configs.sh {} --alter --entity-type brokers --entity-default --add-config {key}={value}",
             self.kafka_args
@@ -130,7 +130,8 @@ impl Commands {
         )
     }
 
-    pub(super) fn alter_topic(&self, topic: &str, change: &str) -> String {
+    /// Returns the command that applies `change`, such as `--add-config KEY=VALUE`, to a topic.
+    pub fn alter_topic(&self, topic: &str, change: &str) -> String {
         format!(
             "kafka-configs.sh {} --alter --entity-type topics --entity-name {} {change}",
             self.kafka_args,
@@ -159,7 +160,7 @@ fn server_list(servers: &[HostPort]) -> String {
 }
 
 /// Quotes a word for a shell, if necessary.
-pub(super) fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:,@%+=".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         word.to_owned()
