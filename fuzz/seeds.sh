@@ -39,7 +39,7 @@ for file in ../tests/data/errors/*.txt; do
 done
 # The sentences of other programs, from the recogniser's tests, and sizegate's own messages.
 n=0
-{ sed -n 's/^    ("//p' ../crates/policy/tests/it/diagnosis/sentences.rs && cat errors.txt; } | while read -r line; do
+{ sed -n 's/^    ("//p' ../crates/advice/tests/it/diagnosis/sentences.rs && cat errors.txt; } | while read -r line; do
   seed "explain_error/line-$((n += 1))" '50 00 00000000' - <<<"$line"
 done
 

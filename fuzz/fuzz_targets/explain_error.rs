@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sizegate_policy::explain::{Diagnosis, Question, diagnose};
+use sizegate_advice::explain::{Diagnosis, Question, diagnose};
 
 const CLIENTS: [Option<&str>; 8] = [
     None,

@@ -96,7 +96,7 @@ run_rust_only() (
   forbid "it belongs in a module named external" java javac mvn "${other_tools[@]}"
   # The tests of crates without I/O only compute, so they share one thread per core. The others often wait for timeouts,
   # and run in three groups of similar duration. With many more threads, tests starve each other and time out.
-  local pure='/crates/(config|policy|protocol|telemetry|ticket)'$'\t' proxy='/crates/proxy'$'\t'
+  local pure='/crates/(advice|config|policy|protocol|telemetry|ticket)'$'\t' proxy='/crates/proxy'$'\t'
   local threads=${RUST_TEST_THREADS:-$((cores * 2))}
   concurrent=$(listed no $exclusive_list <<<"$1")
   matching "$pure" <<<"$concurrent" | run_tests "$results/rust" "${RUST_TEST_THREADS:-$cores}" &

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
-use sizegate_policy::explain::{
+use sizegate_advice::explain::{
     self, Answer, BadQuestion, Diagnosis, NOT_RECOGNISED, Producer, Question,
 };
 use tokio::sync::Semaphore;

@@ -8,7 +8,7 @@
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use sizegate_policy::explain::client_names;
+use sizegate_advice::explain::client_names;
 use sizegate_proxy::Readiness;
 
 use crate::version::VERSION;

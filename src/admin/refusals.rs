@@ -1,7 +1,7 @@
 //! Describes a refusal for `/api/v1/refusals`.
 
 use serde::Serialize;
-use sizegate_policy::explain::client_name;
+use sizegate_advice::explain::client_name;
 use sizegate_telemetry::RefusalEntry;
 
 /// One refusal in `/api/v1/refusals`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sizegate_policy::explain::{Answer, BadQuestion, Question};
+use sizegate_advice::explain::{Answer, BadQuestion, Question};
 use sizegate_protocol::vocabulary::Histograms;
 use sizegate_proxy::Readiness;
 use sizegate_telemetry::{Metrics, ObserverFindings, Refusals};

@@ -16,9 +16,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use sizegate_advice::findings::Comparison;
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_policy::commands::Commands;
-use sizegate_policy::findings::Comparison;
 
 use self::selection::Selection;
 use super::batches::Source;

@@ -1,7 +1,7 @@
 //! Formats findings for a terminal, for `check`, `align` and `claim retention-check`.
 
+use sizegate_advice::findings::{ComparedValue, Finding};
 use sizegate_policy::facts::UnreadFact;
-use sizegate_policy::findings::{ComparedValue, Finding};
 use sizegate_protocol::text::{grouped, paragraph, shell_command};
 
 /// The maximum number of topics named per finding. The rest are only counted.

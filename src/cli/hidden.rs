@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use sizegate_advice::findings::Comparison;
 use sizegate_cluster::Cluster;
 use sizegate_config::{Config, MAIN, TopicPattern};
 use sizegate_policy::commands::{AclResource, Commands};
 use sizegate_policy::facts::{ClusterFacts, TopicFacts, UnreadFact};
-use sizegate_policy::findings::Comparison;
 
 /// Returns the topics that the rules and families name exactly.
 pub(super) fn named_in(config: &Config) -> Vec<String> {

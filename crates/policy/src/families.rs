@@ -15,9 +15,9 @@ mod shared_limits;
 mod tests;
 
 pub use fix::GapFix;
-pub(crate) use gaps::own_limits;
+pub use gaps::own_limits;
 pub use gaps::{Gap, LimitOwner, decompression_gap, gaps, is_aligned, largest_gap};
 pub use limits::ReachableMember;
 pub use records::MemberRecords;
 pub use shared_limits::Declaration;
-pub(crate) use shared_limits::{declared_keys, is_detected};
+pub use shared_limits::{declared_keys, is_detected};

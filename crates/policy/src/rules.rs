@@ -42,7 +42,7 @@ pub struct Policy {
     clients: ClientMatchers,
     near_limit: f64,
     /// `listener.frame_bytes`, which bounds the values that are offloaded.
-    pub(crate) frame_bytes: u64,
+    pub frame_bytes: u64,
     /// The configuration's `families` section.
     family_config: sizegate_config::FamiliesConfig,
     /// The families among the most recently seen topics.
@@ -187,7 +187,7 @@ impl Policy {
     }
 
     /// Returns the position of [`Policy::rule_for_client`].
-    pub(crate) fn first_rule(&self, topic: &str, client: &ClientRules) -> Option<usize> {
+    pub fn first_rule(&self, topic: &str, client: &ClientRules) -> Option<usize> {
         let matching = self.topics.matching(topic).into_iter();
         matching
             .filter(|rule| self.clients.applies_to(*rule, client))

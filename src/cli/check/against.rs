@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use sizegate_advice::findings::Comparison;
 use sizegate_config::{Config, TopicPattern, changed_settings};
 use sizegate_policy::ClientRules;
 use sizegate_policy::facts::{ClusterFacts, TopicFacts};
-use sizegate_policy::findings::Comparison;
 use sizegate_protocol::text::{counted, grouped, paragraph};
 use sizegate_protocol::vocabulary::{Action, Gate, OFFLOAD_MAX_BYTES};
 

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use sizegate_cluster::Cluster;
-use sizegate_policy::explain::LIBRDKAFKA_RECEIVE_BYTES;
-use sizegate_policy::findings::claims::{
+use sizegate_advice::explain::LIBRDKAFKA_RECEIVE_BYTES;
+use sizegate_advice::findings::claims::{
     DEFAULT_FALLBACK_SUFFIX, expiring, keys, redeem_settings, share_dead_letters,
 };
-use sizegate_policy::findings::{Comparison, Finding};
+use sizegate_advice::findings::{Comparison, Finding};
+use sizegate_cluster::Cluster;
 use sizegate_protocol::text::{counted, grouped};
 use sizegate_protocol::vocabulary::Action;
 use sizegate_store::{Store, Stores};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use sizegate_advice::findings::Comparison;
+use sizegate_advice::findings::claims::holders;
 use sizegate_policy::facts::UnreadFact;
-use sizegate_policy::findings::Comparison;
-use sizegate_policy::findings::claims::holders;
 
 use crate::cli::hidden;
 

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use sizegate_advice::findings::Comparison;
+use sizegate_advice::findings::claims::{fallback_names, redeem_settings};
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::families::Families;
 use sizegate_config::patterns::MAIN;
@@ -13,8 +15,6 @@ use sizegate_config::{ClaimCheck, Redeem, TopicPattern};
 use sizegate_policy::ClaimRules;
 use sizegate_policy::commands::{AclResource, Commands};
 use sizegate_policy::facts::ClusterFacts;
-use sizegate_policy::findings::Comparison;
-use sizegate_policy::findings::claims::{fallback_names, redeem_settings};
 use sizegate_ticket::Origin;
 
 use super::doubt::Doubt;

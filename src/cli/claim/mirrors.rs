@@ -4,13 +4,13 @@
 
 use std::path::Path;
 
+use sizegate_advice::findings::Comparison;
 use sizegate_cluster::{Cluster, TopicSelection};
 use sizegate_config::{ClaimCheck, Config, ENV_PREFIX, Mirror, Overrides, OwnAddresses};
 use sizegate_net::{Connector, SelfConnectionGuard};
 use sizegate_policy::ClaimRules;
 use sizegate_policy::commands::{AclResource, Commands};
 use sizegate_policy::facts::ClusterFacts;
-use sizegate_policy::findings::Comparison;
 
 use super::holders::ClusterView;
 

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use memchr::memmem::Finder;
+use sizegate_advice::findings::Comparison;
 use sizegate_cluster::{Cluster, ReadError, TopicSelection};
 use sizegate_config::Mirror;
 use sizegate_policy::commands::Commands;
-use sizegate_policy::findings::Comparison;
 use sizegate_protocol::count::Count as _;
 use sizegate_store::ObjectInfo;
 use sizegate_ticket::{Digest, Namespace, RejectionCause, StoreKind, prefix_of};

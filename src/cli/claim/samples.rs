@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::OptionFuture;
+use sizegate_advice::findings::claims::keys::SeenTicket;
 use sizegate_cluster::{Cluster, PartitionRange, ReadError, Readers, TopicReader, concurrently};
 use sizegate_net::deadline_in;
-use sizegate_policy::findings::claims::keys::SeenTicket;
 use sizegate_protocol::batch::RecordParts;
 
 use sizegate_protocol::text::first_chars;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use sizegate_policy::findings::Comparison;
-use sizegate_policy::findings::claims::redeem_settings;
+use sizegate_advice::findings::Comparison;
+use sizegate_advice::findings::claims::redeem_settings;
 use sizegate_ticket::Namespace;
 
 use super::ClaimContext;

@@ -3,9 +3,9 @@
 use std::slice;
 
 use serde::Serialize;
+use sizegate_advice::findings::Comparison;
 use sizegate_policy::commands::Commands;
 use sizegate_policy::facts::UnreadFact;
-use sizegate_policy::findings::Comparison;
 use sizegate_protocol::text::counted;
 
 use super::selection::Selection;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde::Serialize;
-use sizegate_policy::findings::Comparison;
+use sizegate_advice::findings::Comparison;
 use sizegate_policy::{
     BatchFacts, Client, Limit, MemberBound, MemberLimit, Size, TopicPolicy, Violation,
 };

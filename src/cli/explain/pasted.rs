@@ -3,8 +3,8 @@
 use std::io::Read as _;
 
 use serde_json::{Value, json};
+use sizegate_advice::explain::{By, Diagnosis, NOT_RECOGNISED, Question, client_name, diagnose};
 use sizegate_policy::Library;
-use sizegate_policy::explain::{By, Diagnosis, NOT_RECOGNISED, Question, client_name, diagnose};
 use sizegate_protocol::text::paragraph;
 
 use super::ExplainArgs;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use sizegate_advice::findings::{InternalTopicOwner, internal_topic_owner};
 use sizegate_config::TopicPattern;
-use sizegate_policy::findings::{InternalTopicOwner, internal_topic_owner};
 use sizegate_proxy::Shared;
 
 use crate::cli::suggest::first_unmatched;

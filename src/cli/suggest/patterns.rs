@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use serde_json::Value;
+use sizegate_advice::findings::internal_topic_owner;
 use sizegate_config::{TopicPattern, size_text};
-use sizegate_policy::findings::internal_topic_owner;
 use sizegate_protocol::text::{counted, first_chars};
 use sizegate_protocol::vocabulary::free_rule_names;
 

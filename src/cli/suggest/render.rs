@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde_json::{Value, json};
+use sizegate_advice::findings::{InternalTopicOwner, internal_topic_owner};
 use sizegate_config::{HostPort, OFFLOAD_ABOVE_BYTES, size_text};
-use sizegate_policy::findings::{InternalTopicOwner, internal_topic_owner};
 use sizegate_protocol::text::pluralize;
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use sizegate::admin;
 use sizegate::admin::Readiness;
-use sizegate_policy::explain::BadQuestion;
+use sizegate_advice::explain::BadQuestion;
 use sizegate_test_support::clock::StoppedClock;
 use sizegate_test_support::ports::free_ports;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

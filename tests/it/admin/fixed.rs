@@ -6,7 +6,7 @@ use serde_json::Value;
 use sizegate::admin::{
     Access, AdminState, FamilyView, ProxyView, Readiness, Replicas, StatusView, TopicView,
 };
-use sizegate_policy::explain::{Answer, BadQuestion, Question};
+use sizegate_advice::explain::{Answer, BadQuestion, Question};
 use sizegate_protocol::vocabulary::Histograms;
 use sizegate_telemetry::{Metrics, Refusals};
 

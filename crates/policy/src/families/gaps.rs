@@ -69,7 +69,7 @@ pub fn largest_gap(gaps: &[Gap]) -> Option<u64> {
 
 /// Returns the limits of a topic's [`Policy::base_policy`] or [`Policy::member_policy`]. `learned` is its limit at the broker,
 /// which applies regardless of the configuration.
-pub(crate) fn own_limits(mut own: TopicPolicy, learned: Option<LearnedBatchLimit>) -> Vec<Limit> {
+pub fn own_limits(mut own: TopicPolicy, learned: Option<LearnedBatchLimit>) -> Vec<Limit> {
     own.inherits = true;
     let inside = own.inside_limits().iter().cloned();
     own.batch_limit(learned).into_iter().chain(inside).collect()

@@ -110,7 +110,7 @@ impl Policy {
     }
 
     /// Returns the topic whose rule gives `topic` its action and limits: the topic itself, or a main topic of its family.
-    pub(crate) fn rule_owner<'a>(&'a self, topic: &'a str, client: &ClientRules) -> &'a str {
+    pub fn rule_owner<'a>(&'a self, topic: &'a str, client: &ClientRules) -> &'a str {
         let (mut owner, mut path) = (topic, vec![topic]);
         while let Some(&main) = self.inherited_from(owner, client).first()
             && !path.contains(&main)

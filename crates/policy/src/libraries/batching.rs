@@ -3,9 +3,9 @@
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
 
 /// Returns whether advice may lower a limit on whole batches to this value. Below it, most clients lose batches of small records.
-pub(crate) const fn may_lower_to(limit_bytes: u64) -> bool {
+pub const fn may_lower_to(limit_bytes: u64) -> bool {
     limit_bytes >= BATCHING_BYTES
 }
 
 /// The topic limit that accepts every batch that clients build by default. It equals Kafka's default.
-pub(crate) const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;
+pub const BATCHING_LIMIT_BYTES: u64 = BATCHING_BYTES + 12;

@@ -17,11 +17,12 @@ pub const MAX_REWRITE_TIME: Duration = Duration::from_secs(24);
 /// The producer's limit in the guide. It is assumed for a limit that was raised to an unknown size.
 const GUIDE_LIMIT_BYTES: u64 = 10_000_000;
 
-/// The reason why a topic that offloads still refuses a batch. `explain` recognises such a refusal by these words.
-pub(crate) const NOT_SHRINKABLE: &str = "Offloading cannot shrink small records.";
+/// The reason why a topic that offloads still refuses a batch.
+pub const NOT_SHRINKABLE: &str = "Offloading cannot shrink small records.";
 
 /// Expands to the rule for raising a producer's limit for one record, if that setting also sizes its batches. It must be
 /// short enough for a refusal message.
+#[macro_export]
 macro_rules! raising_rule {
     ($setting:literal) => {
         concat!(
@@ -32,11 +33,11 @@ macro_rules! raising_rule {
         )
     };
 }
-pub(crate) use raising_rule;
+pub use raising_rule;
 
 /// The known facts about a producer and its topic.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Situation {
+pub struct Situation {
     /// The producer's library, if it was recognised.
     pub library: Option<Library>,
     /// Whether the topic's rule offloads.
@@ -49,7 +50,7 @@ pub(crate) struct Situation {
 
 /// The things that a producer and its topic need.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Needs {
+pub struct Needs {
     /// The rule for making room, if the producer's limit for one record also sizes its batches.
     pub rule: Option<&'static str>,
     /// The known or assumed size of that limit, which every limit on a batch must then allow. `None` means the default.
@@ -61,7 +62,7 @@ pub(crate) struct Needs {
 }
 
 /// Returns what the producer and the topic need.
-pub(crate) fn needs(situation: Situation) -> Needs {
+pub fn needs(situation: Situation) -> Needs {
     let Situation {
         library,
         offloads,
@@ -127,7 +128,7 @@ const fn upload_settings(library: Library) -> &'static [&'static str] {
 }
 
 /// States the purpose of [`Needs::upload_settings`], for a producer whose own syntax is not known.
-pub(crate) fn describe_upload() -> String {
+pub fn describe_upload() -> String {
     format!(
         "the producer must wait for acknowledgements, and its request timeout must allow {} seconds for an upload",
         MAX_REWRITE_TIME.as_secs()

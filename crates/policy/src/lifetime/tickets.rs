@@ -32,7 +32,7 @@ impl Policy {
     }
 
     /// Returns the lifetime of the tickets that are issued for a topic; `None` if no rule offloads or redeems it.
-    pub(crate) fn ticket_lifetime(&self, topic: &str) -> Option<Lifetime> {
+    pub fn ticket_lifetime(&self, topic: &str) -> Option<Lifetime> {
         let rules = self.ticket_rules(topic);
         let lifetimes = rules.iter().filter_map(|rule| rule.offload.as_ref());
         let lifetimes = lifetimes.map(|offload| offload.lifetime);
@@ -40,13 +40,13 @@ impl Policy {
     }
 
     /// Returns the first rule that offloads a topic with lifetime by age.
-    pub(crate) fn offloading_by_age(&self, topic: &str) -> Option<&Rule> {
+    pub fn offloading_by_age(&self, topic: &str) -> Option<&Rule> {
         let mut rules = self.ticket_rules(topic).into_iter();
         rules.find(|rule| offloads_by_age(rule))
     }
 
     /// Returns whether the configuration makes the tickets of `source` valid in `topic`, both in this cluster.
-    pub(crate) fn trusts_copies(&self, source: &str, topic: &str) -> bool {
+    pub fn trusts_copies(&self, source: &str, topic: &str) -> bool {
         // The cluster's id is not known here. An empty one matches only the entries that name no cluster.
         let origin = Origin {
             cluster: String::new(),

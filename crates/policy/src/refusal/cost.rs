@@ -10,8 +10,7 @@ use crate::violation::cause::{Cause, cause};
 use crate::violation::{BatchFacts, Violation};
 
 /// The price of diverting, which all advice to divert states.
-pub(crate) const UNTIL_REDRIVEN: &str =
-    "Consumers do not see a diverted record until it is redriven.";
+pub const UNTIL_REDRIVEN: &str = "Consumers do not see a diverted record until it is redriven.";
 
 /// The condition that all advice to set `divert.placeholder` states.
 pub const PLACEHOLDER_CONDITION: &str =

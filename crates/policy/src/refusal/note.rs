@@ -14,7 +14,7 @@ use crate::violation::cause::is_record_at_fault;
 use crate::violation::{Enforcement, Outliving};
 
 /// The explanation for a batch that exceeds only a limit which its topic inherits.
-pub(crate) const EXEMPT_MEMBER: &str =
+pub const EXEMPT_MEMBER: &str =
     "A family member accepts records above the limits that it inherits, so no change is needed.";
 
 /// The smallest `message.max.bytes` that librdkafka accepts.
@@ -314,7 +314,7 @@ fn cannot_offload(max_bytes: u64) -> String {
 }
 
 /// Says why nothing is offloaded because of `outliving`, and names the cures.
-pub(crate) fn not_offloaded(outliving: &str, room_bytes: Option<u64>) -> String {
+pub fn not_offloaded(outliving: &str, room_bytes: Option<u64>) -> String {
     match room_bytes {
         None => format!(
             "No value is offloaded, because {outliving} keeps records for longer than the store keeps objects: set \
@@ -329,7 +329,7 @@ pub(crate) fn not_offloaded(outliving: &str, room_bytes: Option<u64>) -> String 
 }
 
 /// Explains why a compressed batch is not offloaded, and what to change.
-pub(crate) fn too_large_to_offload(max_bytes: u64) -> String {
+pub fn too_large_to_offload(max_bytes: u64) -> String {
     format!("{} {MAKE_ROOM_TO_OFFLOAD}", cannot_offload(max_bytes))
 }
 

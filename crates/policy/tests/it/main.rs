@@ -1,4 +1,4 @@
-//! Tests of rule compilation, refusal messages and explanations.
+//! Tests of rule compilation and refusal messages.
 
 #![allow(
     clippy::unwrap_used,
@@ -15,6 +15,4 @@
 
 mod client_advice;
 mod config;
-mod diagnosis;
-mod explain;
 mod refusal_texts;

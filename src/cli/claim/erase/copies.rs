@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use memchr::memmem::Finder;
 use serde::Serialize;
+use sizegate_advice::findings::Comparison;
 use sizegate_cluster::{Cluster, ReadError, TopicSelection};
 use sizegate_config::Mirror;
 use sizegate_policy::commands::Commands;
-use sizegate_policy::findings::Comparison;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{counted, first_chars};
 use sizegate_store::Failure;

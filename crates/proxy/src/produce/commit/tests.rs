@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 use serde_json::{Value, json};
-use sizegate_policy::explain::{Change, Question, diagnose};
+use sizegate_advice::explain::{Change, Question, diagnose};
 use sizegate_protocol::vocabulary::{Codec, Gate, LimitSource};
 use sizegate_test_support::fixtures::advice::merge;
 use sizegate_test_support::{Random, seeds};
@@ -387,7 +387,7 @@ impl Case {
         // Without the exact size, `explain` asks for `--value-bytes`. The cases in `large` follow the steps for a bound.
         if diagnosis
             .missing
-            .contains(&sizegate_policy::explain::Missing::ExactSize)
+            .contains(&sizegate_advice::explain::Missing::ExactSize)
             || self.refused.record.gate == Gate::Codec
         {
             return Ok(());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::json;
-use sizegate_policy::explain::{Check, Party};
+use sizegate_advice::explain::{Check, Party};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_proxy::{ConfirmationCache, DryRun, PredictedVerdict};
 use sizegate_test_support::{Part, Random, Record, batch};

@@ -1,7 +1,7 @@
 //! Tests that `explain` diagnoses a refusal by its fields, whatever its sentences say.
 
 use regex::Regex;
-use sizegate_policy::explain::{Diagnosis, Question, diagnose};
+use sizegate_advice::explain::{Diagnosis, Question, diagnose};
 use sizegate_policy::{Enforcement, RefusalBuilder, Size, TopicPartition, Violation};
 use sizegate_protocol::vocabulary::{Gate, Limit, LimitSource};
 use sizegate_test_support::{Random, seeds};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use sizegate_policy::explain::{Answer, Question, diagnose};
+use sizegate_advice::explain::{Answer, Question, diagnose};
 use sizegate_protocol::error_code::{INVALID_RECORD, MESSAGE_TOO_LARGE};
 use sizegate_protocol::vocabulary::{Codec, Gate};
 use sizegate_telemetry::RefusalRecord;
@@ -171,7 +171,7 @@ fn a_declared_length_is_a_bound_and_counts_only_for_its_own_field() {
         assert!(
             diagnosis
                 .missing
-                .contains(&sizegate_policy::explain::Missing::ExactSize),
+                .contains(&sizegate_advice::explain::Missing::ExactSize),
             "{text}"
         );
     }
@@ -224,7 +224,7 @@ fn a_bound_that_only_repeats_the_limit_states_no_excess_and_no_average() {
     assert!(
         diagnosis
             .missing
-            .contains(&sizegate_policy::explain::Missing::ExactSize)
+            .contains(&sizegate_advice::explain::Missing::ExactSize)
     );
     let answer = world.explain(&diagnosis);
     assert!(!answer.summary().contains("average"), "{answer:?}");
@@ -298,7 +298,7 @@ fn explain_asks_for_the_size_if_an_lz4_block_is_too_large_to_decode_for_the_mess
         diagnose(text, &given)
             .unwrap()
             .missing
-            .contains(&sizegate_policy::explain::Missing::ExactSize)
+            .contains(&sizegate_advice::explain::Missing::ExactSize)
     );
     given.value_bytes = Some(9_000_000);
     for change in world.explain(&diagnose(text, &given).unwrap()).changes {
