@@ -2,13 +2,15 @@
 
 use std::io::Read as _;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 use sizegate_advice::explain::{By, Diagnosis, NOT_RECOGNISED, Question, client_name, diagnose};
 use sizegate_policy::Library;
 use sizegate_protocol::text::paragraph;
+use sizegate_protocol::vocabulary::{Action, is_topic_name};
 
 use super::ExplainArgs;
-use super::source::{self, Failure, Reply};
+use super::source::{self, Failure, Outcome, Reply};
 use crate::cli::{FAILED, FINDINGS};
 
 /// The most that `--error -` reads.
@@ -98,7 +100,7 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         };
         diagnosis.follow_up(given, diagnose_with, |question| {
             let reply = source::ask(args, question)?;
-            let passes = reply.field("passes").as_bool();
+            let passes = reply.outcome.passes;
             Ok((reply, passes))
         })
     });
@@ -109,11 +111,10 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             diagnosis.safest = None;
             // Otherwise, the settings have changed since, or the error depends on something that the question lacks.
             let is_reproduced = reply.code == FINDINGS
-                && diagnosis.refused_by.map(By::label)
-                    == reply.json.get("refused_by").and_then(Value::as_str);
+                && diagnosis.refused_by.map(By::label) == reply.outcome.refused_by.as_deref();
             // The message may not show that its topic offloads, in which case its own advice would be wrong.
             let is_superseded = diagnosis.question.producer.refused_batch_bytes.is_some()
-                && reply.json.get("action").and_then(Value::as_str) == Some("offload");
+                && reply.outcome.action.as_deref() == Some(Action::Offload.label());
             let start = if is_reproduced || is_superseded {
                 diagnosis.headline() + "\nWith the current settings:\n"
             } else {
@@ -132,7 +133,12 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         fields.insert("diagnosis".to_owned(), json!(diagnosis));
     }
     let text = text + &note + &next_step;
-    Ok(Reply { text, json, code })
+    Ok(Reply {
+        text,
+        json,
+        code,
+        outcome: Outcome::default(),
+    })
 }
 
 /// The result of asking the proxy for a topic's latest refusal.
@@ -140,6 +146,23 @@ enum Latest {
     NotAsked,
     Missing,
     Found(Box<Diagnosis>),
+}
+
+/// The answer of `/api/v1/refusals`.
+#[derive(Deserialize)]
+struct Remembered {
+    refusals: Vec<RememberedRefusal>,
+}
+
+#[derive(Deserialize)]
+struct RememberedRefusal {
+    at: String,
+    address: String,
+    client_id: String,
+    software: Option<String>,
+    principal: Option<String>,
+    /// The message, whose suffix has fields that the answer lacks.
+    text: String,
 }
 
 /// Diagnoses the latest refusal that any replica remembers for the topic and for the library that wrote the pasted text.
@@ -150,7 +173,7 @@ fn latest_refusal(
 ) -> Result<Latest, Failure> {
     let asked = pasted.map_or(given, |pasted| &pasted.question);
     let topic = &asked.topic;
-    let Some(url) = args.proxy.as_ref().filter(|_| source::is_topic_name(topic)) else {
+    let Some(url) = args.proxy.as_ref().filter(|_| is_topic_name(topic)) else {
         return Ok(Latest::NotAsked);
     };
     let list = source::request(
@@ -159,11 +182,21 @@ fn latest_refusal(
         &format!("/api/v1/refusals?topic={topic}&peers=1"),
         None,
     )?;
-    let read = |refusal: &Value, is_same_library: Option<bool>| {
-        let field = |name| Some(refusal.get(name)?.as_str()?.replace(char::is_control, ""));
-        let client_id = field("client_id")
+    let Remembered { refusals } = Remembered::deserialize(list).map_err(|error| {
+        Failure::Other(
+            FAILED,
+            format!("{url}: the list of refusals is malformed: {error}"),
+        )
+    })?;
+    let read = |refusal: &RememberedRefusal, is_same_library: Option<bool>| {
+        let clean = |text: &String| text.replace(char::is_control, "");
+        let client_id = Some(clean(&refusal.client_id))
             .filter(|id| given.client_id.as_ref().is_none_or(|given| given == id))?;
-        let software = field("software").filter(|software| !software.is_empty());
+        let software = refusal
+            .software
+            .as_ref()
+            .map(clean)
+            .filter(|software| !software.is_empty());
         if pasted.and_then(|pasted| pasted.is_from(&client_id, software.as_deref()))
             != is_same_library
         {
@@ -181,7 +214,7 @@ fn latest_refusal(
             client_id: Some(client_id.clone()),
             ..Question::default()
         };
-        let text = field("text")?;
+        let text = clean(&refusal.text);
         let mut found = diagnose(&text, &question).filter(|found| found.refused_by.is_some())?;
         // The user's sizes replace only a bound.
         if found.lacks_exact_size() && given.value_bytes.is_some() {
@@ -193,24 +226,18 @@ fn latest_refusal(
             found = diagnose(&text, &sized)?;
         }
         let producer = &mut found.question.producer;
-        (producer.principal, producer.software) = (field("principal"), software);
+        (producer.principal, producer.software) = (refusal.principal.as_ref().map(clean), software);
         found.verdict = format!(
             "The latest refusal for {topic} was at {} from {}, for client {client_id}; check that it is yours. {}",
-            field("at")?,
-            field("address")?,
+            clean(&refusal.at),
+            clean(&refusal.address),
             found.verdict
         );
         Some(Box::new(found))
     };
-    let refusals = || {
-        list.get("refusals")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-    };
     // A client of an unknown library may have written any text.
     let latest = [Some(true), None]
         .into_iter()
-        .find_map(|is_same| refusals().find_map(|refusal| read(refusal, is_same)));
+        .find_map(|is_same| refusals.iter().find_map(|refusal| read(refusal, is_same)));
     Ok(latest.map_or(Latest::Missing, Latest::Found))
 }

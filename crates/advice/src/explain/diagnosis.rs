@@ -14,7 +14,7 @@ mod table;
 use serde::{Serialize, Serializer};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::text::{paragraph, pasted_block};
-use sizegate_protocol::vocabulary::{Gate, Note, labelled};
+use sizegate_protocol::vocabulary::{Field, Gate, Note, labelled};
 
 use self::reader::{Fact, Found};
 use self::table::Suspect;
@@ -141,7 +141,7 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         Fact::Misspelt,
     ]
     .into_iter()
-    .any(|fact| found.has(fact));
+    .any(|fact| found.says(fact));
     let given_library = given.client.as_deref().and_then(reader::library_behind);
     Some(Diagnosis {
         // A record that the producer refuses never reaches sizegate.
@@ -181,30 +181,30 @@ fn verdict(found: &Found, party: Option<By>) -> String {
         (_, Some(gate))
             if gate.is_per_record()
                 || found.is_alone()
-                || found.number(Fact::Records) == Some(1) =>
+                || found.number(Field::Records) == Some(1) =>
         {
             "the record"
         }
         _ => "the batch",
     };
-    let action = if found.has(Fact::Offloaded) {
+    let action = if found.says(Fact::Offloaded) {
         "offload"
-    } else if found.has(Fact::Diverted) {
+    } else if found.says(Fact::Diverted) {
         "divert"
     } else {
         "refuse"
     };
     let start = match party {
-        _ if found.has(Fact::Misspelt) => {
+        _ if found.says(Fact::Misspelt) => {
             "Nothing was refused: the client does not know one of its settings".to_owned()
         }
-        _ if found.has(Fact::Delivered) => {
+        _ if found.says(Fact::Delivered) => {
             "Nothing was refused: sizegate sent the request in parts".to_owned()
         }
-        _ if found.has(Fact::Observed) => {
+        _ if found.says(Fact::Observed) => {
             format!("sizegate is only observing, but would {action} {subject}")
         }
-        _ if found.has(Fact::Diverted) => format!(
+        _ if found.says(Fact::Diverted) => format!(
             "sizegate diverted {subject} to a side topic, which the producer does not notice"
         ),
         Some(By::Sizegate) if found.notes(Note::SideFailed) => {
@@ -227,18 +227,18 @@ fn verdict(found: &Found, party: Option<By>) -> String {
                 .to_owned();
         }
     };
-    let at_least = if found.has(Fact::AtLeast) {
+    let at_least = if found.has(Field::AtLeastBytes) {
         "at least "
     } else {
         ""
     };
     match (
-        found.number(Fact::Size).map(grouped),
-        found.number(Fact::Limit).map(grouped),
+        found.stated_bytes().map(grouped),
+        found.number(Field::LimitBytes).map(grouped),
     ) {
         _ if found.gate() == Some(Gate::Codec) => format!("{start} because of its codec."),
         (_, Some(limit))
-            if found.has(Fact::AtLeast) && found.size() == found.bound_from_limit() =>
+            if found.has(Field::AtLeastBytes) && found.size() == found.bound_from_limit() =>
         {
             format!("{start}: it exceeds the limit of {limit} bytes.")
         }

@@ -180,13 +180,8 @@ fn for_one_limit(
             batch_advice(refusal, violation, facts, others, message)
         }
         (Gate::Batch | Gate::Uncompressed, None, _) => less(),
-        (_, _, Some(remedy)) => {
-            let remedy = remedy.trim_end_matches('.');
-            match remedy.split_once(", or ") {
-                Some((option, raise)) => Advice::of(option).or_raise(raise),
-                None => Advice::of(remedy),
-            }
-        }
+        (_, _, Some((option, Some(raise)))) => Advice::of(option).or_raise(raise),
+        (_, _, Some((option, None))) => Advice::of(option),
         (_, _, None) => less().or("store the content elsewhere and send a reference"),
     }
 }

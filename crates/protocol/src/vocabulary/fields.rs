@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::Size;
+use super::{Codec, Gate, LimitSource, Size};
 
 labelled! {
     /// The key of a field. Those from `Reason` on are details, for which the log has no fields of their own.
@@ -33,6 +33,44 @@ labelled! {
     }
 }
 
+/// The keys that a log line has among a refusal's fields. They end the preceding value.
+const LOG_KEYS: [&str; 5] = ["action", "error_code", "record_key", "details", "client_id"];
+
+impl Field {
+    /// Returns this field's value at the start of `text`. A name must be all of a text that `is_whole`.
+    fn value_in(self, text: &str, is_whole: bool) -> Option<&str> {
+        let label = |labels: &mut dyn Iterator<Item = &'static str>| {
+            labels
+                .filter(|it| text.starts_with(it))
+                .max_by_key(|it| it.len())
+        };
+        let name = Some(text).filter(|_| is_whole);
+        let value = match self {
+            Self::Gate => label(&mut Gate::ALL.iter().map(|it| it.label())),
+            Self::Source => label(&mut LimitSource::ALL.iter().map(|it| it.label())),
+            Self::Codec | Self::Allow => label(&mut Codec::ALL.iter().map(|it| it.label())),
+            Self::Topic | Self::Member | Self::SideTopic => name.filter(|name| is_topic_name(name)),
+            Self::Rule
+            | Self::MemberRule
+            | Self::MemberLimit
+            | Self::Library
+            | Self::AlsoGates
+            | Self::Notes => name,
+            Self::Reason => Some(text),
+            _ => text.split(|c: char| !c.is_ascii_digit()).next(),
+        };
+        value.filter(|value| !matches!(*value, "" | "null"))
+    }
+}
+
+/// Returns whether a name consists of the characters that Kafka allows in a topic's name.
+pub fn is_topic_name(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Value {
     Number(u64),
@@ -44,6 +82,32 @@ enum Value {
 pub struct Fields(Vec<(Field, Value)>);
 
 impl Fields {
+    /// Appends the names, labels and numbers in the fields of a refused batch, from its suffix or its log line. `text` has lost
+    /// its whitespace and quotes, because it may have been wrapped or escaped. It may also be cut off anywhere.
+    pub fn parse(&mut self, text: &str) {
+        let mut push = |field: Option<Field>, value: &str, is_whole| {
+            let value =
+                field.and_then(|it| it.value_in(value.trim_end_matches([',', ']']), is_whole));
+            self.0
+                .extend(field.zip(value.map(|it| Value::Text(it.to_owned()))));
+        };
+        let (mut field, mut start) = (None, 0);
+        for (end, _) in text.match_indices('=') {
+            let before = text.get(start..end).unwrap_or_default();
+            let keys = Field::ALL.iter().map(|it| it.label()).chain(LOG_KEYS);
+            let splits = keys.filter_map(|key| Some((before.strip_suffix(key)?, key)));
+            if let Some((value, key)) = splits.max_by_key(|(_, key)| key.len()) {
+                push(field, value, true);
+                (field, start) = (Field::from_label(key), end.saturating_add(1));
+            }
+        }
+        push(
+            field,
+            text.get(start..).unwrap_or_default(),
+            text.ends_with(']'),
+        );
+    }
+
     /// Appends a field. The caller quotes a value that may contain spaces.
     pub fn add(&mut self, field: Field, value: impl fmt::Display) -> &mut Self {
         self.0.push((field, Value::Text(value.to_string())));
@@ -94,6 +158,14 @@ impl Fields {
         })
     }
 
+    /// Returns the first value of a field that was parsed, or added as text.
+    pub fn text(&self, wanted: Field) -> Option<&str> {
+        self.0.iter().find_map(|(field, value)| match value {
+            Value::Text(text) if *field == wanted => Some(&**text),
+            Value::Number(_) | Value::Text(_) => None,
+        })
+    }
+
     /// Returns the details as `key=value` pairs; `None` if there are none.
     pub fn details(&self) -> Option<String> {
         Some(self.pairs(Field::Reason)).filter(|pairs| !pairs.is_empty())
@@ -112,5 +184,33 @@ impl Fields {
 impl fmt::Display for Fields {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{}]", self.pairs(Field::RefusedBy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(text: &str) -> String {
+        let mut fields = Fields::default();
+        fields.parse(&text.replace(' ', ""));
+        fields.to_string()
+    }
+
+    #[test]
+    fn the_fields_of_every_gate_are_parsed_as_they_were_written() {
+        for gate in Gate::ALL {
+            let text = format!(
+                "[gate={gate} at_least_bytes=7 limit_bytes=5 source=rule rule=a=b topic=large_ partition=0 codec=zstd records=2 \
+                 record=1 key_bytes=3 large_key_bytes=4 notes=total,plan]"
+            );
+            assert_eq!(parsed(&text), text);
+        }
+    }
+
+    #[test]
+    fn a_log_lines_own_keys_and_a_name_that_is_cut_off_are_left_out() {
+        let line = "gate=key,rule=r,member=null,action=reject,error_code=10,records=1,record_key=7,details=reason=x,topic=ord";
+        assert_eq!(parsed(line), "[gate=key rule=r records=1 reason=x]");
     }
 }

@@ -4,7 +4,7 @@
 
 mod refusal;
 
-use sizegate_protocol::vocabulary::{Gate, Note, SOCKET_REQUEST_MAX_BYTES};
+use sizegate_protocol::vocabulary::{Field, Gate, Note, SOCKET_REQUEST_MAX_BYTES};
 use sizegate_protocol::wire::api::foreign_protocol;
 
 use super::reader::{Fact, Found};
@@ -37,8 +37,8 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
         return vec![error.cause(By::Protocol, "", &text, [])];
     }
     let is_above_own = found
-        .number(Fact::Value)
-        .zip(found.number(Fact::Limit))
+        .fact_bytes(Fact::Payload)
+        .zip(found.number(Field::LimitBytes))
         .is_some_and(|(size, limit)| size > limit);
     let is_possible = |suspect: &&Suspect| match suspect {
         Suspect::Producer => !question.profile().limit.is_empty() || found.suspects.len() == 1,
@@ -47,13 +47,13 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
     let causes = found.suspects.iter().filter(is_possible);
     let mut causes: Vec<Cause> = causes.map(|suspect| error.describe(*suspect)).collect();
     // A higher limit would hold this batch, but not the producer's next one.
-    if found.has(Fact::Forwarded) && found.is_total() && !found.is_of_unnamed_record() {
+    if found.says(Fact::Forwarded) && found.is_total() && !found.is_of_unnamed_record() {
         causes.insert(0, error.describe(Suspect::Batch));
     }
     if found.gate() == Some(Gate::Frame) && error.record.is_none() {
         let is_batch_small = found
-            .number(Fact::Batch)
-            .is_some_and(|bytes| Some(bytes) < found.number(Fact::Limit));
+            .number(Field::BatchBytes)
+            .is_some_and(|bytes| Some(bytes) < found.number(Field::LimitBytes));
         causes.retain(|_| !is_batch_small);
         causes.insert(
             0,
@@ -115,21 +115,23 @@ impl Error<'_> {
         default_bytes: u64,
     ) -> Cause {
         let found = self.found;
-        let is_stated = [Fact::Size, Fact::Value, Fact::Batch]
-            .into_iter()
-            .any(|fact| found.number(fact).is_some());
+        let is_stated = found
+            .stated_bytes()
+            .or(found.fact_bytes(Fact::Payload))
+            .or(found.number(Field::BatchBytes))
+            .is_some();
         let limit_bytes = found
-            .number(Fact::Limit)
+            .number(Field::LimitBytes)
             .filter(|_| party == By::Client || !found.suspects.contains(&Suspect::Producer));
         let may_be_recompressed = found.notes(Note::Recompressed)
-            || found.has(Fact::Forwarded)
+            || found.says(Fact::Forwarded)
                 && found.is_compressed()
                 && !matches!(target, Target::Topic(_, TopicKey::Segment));
         let is_proven =
             limit_bytes.is_some() || is_stated && found.suspects.len() == 1 && !may_be_recompressed;
         let floor_bytes = limit_bytes.unwrap_or(if is_proven { 0 } else { default_bytes });
         let size_bytes = size_bytes
-            .max(found.number(Fact::Size))
+            .max(found.stated_bytes())
             .filter(|bytes| *bytes > floor_bytes);
         let buffer = size_bytes.filter(|bytes| {
             target == Target::Producer
@@ -258,12 +260,12 @@ impl Error<'_> {
             }
             Suspect::Topic(key) => {
                 // A value from a bound below the limit would lower that limit.
-                let limit_bytes = self.found.number(Fact::Limit).unwrap_or(u64::MAX);
+                let limit_bytes = self.found.number(Field::LimitBytes).unwrap_or(u64::MAX);
                 let bound = self
                     .found
-                    .number(Fact::UncompressedBound)
+                    .number(Field::UncompressedAtLeastBytes)
                     .filter(|bytes| *bytes > limit_bytes);
-                let uncompressed = self.found.number(Fact::Uncompressed).or(bound);
+                let uncompressed = self.found.number(Field::UncompressedBytes).or(bound);
                 let (size_bytes, default_bytes) = match key {
                     TopicKey::Decompressed => (uncompressed, u64::MAX),
                     TopicKey::Message if self.found.notes(Note::Recompressed) => {
@@ -301,7 +303,7 @@ impl Error<'_> {
                 self.cause(By::Broker, name(profile.batch), &text, [])
             }
             Suspect::Requests => {
-                let limit_bytes = self.found.number(Fact::Limit).unwrap_or(0);
+                let limit_bytes = self.found.number(Field::LimitBytes).unwrap_or(0);
                 let can_lower =
                     !profile.request.is_empty() && limit_bytes >= profile.min_request_bytes;
                 let setting = name(if can_lower {
@@ -326,7 +328,7 @@ impl Error<'_> {
                     By::Broker,
                     setting,
                     &text,
-                    self.found.number(Fact::Limit).map(Cure::Requests),
+                    self.found.number(Field::LimitBytes).map(Cure::Requests),
                 )
             }
         }
@@ -340,7 +342,7 @@ impl Error<'_> {
         );
         let size: i32 = self
             .found
-            .text(Fact::Size)
+            .text(Field::SizeBytes)
             .filter(|_| is_frame)?
             .parse()
             .ok()?;

@@ -2,7 +2,7 @@
 //!
 //! Each party reports the size that it measures, so the record's value is the one that has this size by that measure.
 
-use sizegate_protocol::vocabulary::{Gate, Note};
+use sizegate_protocol::vocabulary::{Field, Gate, Note};
 
 use super::reader::{Fact, Found};
 use super::table::Suspect;
@@ -12,10 +12,10 @@ use crate::explain::{EstimatedRecord, Producer, Question};
 
 /// Returns the question about the record in the message. The fields of `given` take precedence.
 pub(super) fn derive(found: &Found, given: &Question) -> Question {
-    let text = |fact| found.text(fact).map(str::to_owned);
+    let text = |field| found.text(field).map(str::to_owned);
     let mut question = given.clone();
     if question.topic.is_empty() {
-        question.topic = text(Fact::Topic).unwrap_or_default();
+        question.topic = text(Field::Topic).unwrap_or_default();
     }
     question.client = given
         .client
@@ -23,7 +23,10 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
         .and_then(label_of)
         .or(found.client)
         .map(str::to_owned);
-    question.client_id = given.client_id.clone().or_else(|| text(Fact::ClientId));
+    question.client_id = given
+        .client_id
+        .clone()
+        .or_else(|| found.fact(Fact::ClientId).map(str::to_owned));
     if !given.has_sizes() {
         add_sizes(found, &mut question);
     }
@@ -35,10 +38,10 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
     let is_suspect = found.suspects.contains(&Suspect::Producer);
     question.max_request_size = given
         .max_request_size
-        .or(found.number(Fact::Limit).filter(|_| is_suspect));
+        .or(found.number(Field::LimitBytes).filter(|_| is_suspect));
     let refused_batch_bytes = found.refused_batch_bytes().filter(|_| !given.has_sizes());
     question.producer = Producer {
-        compression: text(Fact::Codec),
+        compression: text(Field::Codec),
         idempotent: is_idempotent(found),
         software: found.software().map(str::to_owned),
         // Another party's error shows that the producer's limits are large enough, but not what they are.
@@ -46,7 +49,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
         principal: None,
         has_old_format: found.notes(Note::OldFormat),
         refused_batch_bytes,
-        refused_batch_records: refused_batch_bytes.and(found.number(Fact::Records)),
+        refused_batch_records: refused_batch_bytes.and(found.number(Field::Records)),
     };
     question
 }
@@ -54,11 +57,14 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
 /// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message
 /// without the exact size. If it has a bound, the sizes may exceed that by a tenth, which is the least margin of a new limit.
 fn completes_message(found: &Found, question: &Question) -> bool {
-    let refused_bytes = found.size().filter(|_| found.has(Fact::AtLeast));
-    let bound_bytes = [Fact::UncompressedBound, Fact::Uncompressed, Fact::Record]
-        .into_iter()
-        .map(|fact| found.number(fact))
-        .fold(refused_bytes.max(found.blamed_bytes()), Option::max);
+    let refused_bytes = found.size().filter(|_| found.has(Field::AtLeastBytes));
+    let bound_bytes = [
+        found.number(Field::UncompressedAtLeastBytes),
+        found.number(Field::UncompressedBytes),
+        found.fact_bytes(Fact::Encoded),
+    ]
+    .into_iter()
+    .fold(refused_bytes.max(found.blamed_bytes()), Option::max);
     let given_bytes = EstimatedRecord::of(question).uncompressed_bytes;
     found.is_inexact()
         && bound_bytes.is_none_or(|bytes| given_bytes <= bytes.saturating_add(bytes / 10))
@@ -69,7 +75,7 @@ fn completes_message(found: &Found, question: &Question) -> bool {
 fn is_idempotent(found: &Found) -> Option<bool> {
     let is_sequenced = found.notes(Note::Sequenced);
     let is_known = is_sequenced
-        || found.has(Fact::Diverted)
+        || found.says(Fact::Diverted)
         || found.notes(Note::NotDiverted)
         || found.notes(Note::Divertible);
     is_known.then_some(is_sequenced)
@@ -78,7 +84,7 @@ fn is_idempotent(found: &Found) -> Option<bool> {
 /// Returns the wire size of a compressed batch, if that is a better estimate for one of its records than no compression at all.
 fn max_compressed_bytes(found: &Found, question: &Question) -> Option<u64> {
     let useful = BATCH_HEADER_BYTES..EstimatedRecord::of(question).uncompressed_bytes;
-    let wire_bytes = found.number(Fact::Batch);
+    let wire_bytes = found.number(Field::BatchBytes);
     wire_bytes.filter(|bytes| found.is_compressed() && useful.contains(bytes))
 }
 
@@ -86,7 +92,7 @@ fn add_sizes(found: &Found, question: &mut Question) {
     let (size, gate) = (found.size(), found.gate());
     // A request or a response holds any number of batches.
     let is_shared = found
-        .number(Fact::Batch)
+        .number(Field::BatchBytes)
         .is_none_or(|bytes| Some(bytes) < size.map(|size| size.saturating_sub(1024)));
     if gate == Some(Gate::Frame) && is_shared
         || gate == Some(Gate::Config)
@@ -95,26 +101,29 @@ fn add_sizes(found: &Found, question: &mut Question) {
     {
         return;
     }
-    question.key_bytes = found.number(Fact::Key).filter(|bytes| *bytes > 0);
-    question.headers_bytes = found.number(Fact::Headers);
+    question.key_bytes = (found
+        .number(Field::LargeKeyBytes)
+        .or(found.number(Field::KeyBytes)))
+    .filter(|bytes| *bytes > 0);
+    question.headers_bytes = found.number(Field::LargeHeadersBytes);
     match gate {
         Some(Gate::Key) => question.key_bytes = size,
         Some(Gate::Headers) => question.headers_bytes = size,
         _ => {}
     }
-    let records = found.number(Fact::Records).unwrap_or(1);
+    let records = found.number(Field::Records).unwrap_or(1);
     let is_compressed = found.is_compressed();
     // The sizes of a batch say nothing about one of its records, but new limits must allow them if they are too large as well.
     let is_whole = records == 1
         || !found.is_alone() && !gate.is_some_and(Gate::is_per_record)
-        || found.lists(Fact::AlsoGates, Gate::Uncompressed.label());
-    let batch = found.number(Fact::Batch).filter(|_| is_whole);
+        || found.lists(Field::AlsoGates, Gate::Uncompressed.label());
+    let batch = found.number(Field::BatchBytes).filter(|_| is_whole);
     // A bound on the batch says less than the size of a record that the message names among several.
     let bound = found
-        .number(Fact::UncompressedBound)
+        .number(Field::UncompressedAtLeastBytes)
         .filter(|_| records == 1 || found.is_total());
     let uncompressed = found
-        .number(Fact::Uncompressed)
+        .number(Field::UncompressedBytes)
         .or(bound)
         .filter(|_| is_whole)
         .or(batch.filter(|_| !is_compressed));
@@ -130,7 +139,7 @@ fn add_sizes(found: &Found, question: &mut Question) {
             Some(measure(&EstimatedRecord::of(&sized))) >= bytes
         }))
     };
-    let record = found.number(Fact::Record).or(found.blamed_bytes());
+    let record = found.fact_bytes(Fact::Encoded).or(found.blamed_bytes());
     let value = match (found.suspects, gate) {
         ([Suspect::Producer | Suspect::Buffer], _) => fit(size, &|record| {
             client_limit(question, record).map_or(record.estimate_bytes, |own| own.size_bytes)
@@ -142,9 +151,9 @@ fn add_sizes(found: &Found, question: &mut Question) {
         (_, Some(gate)) => fit(size, &|record| record.size_at(gate)),
         (_, None) => fit(batch, &|record| record.uncompressed_bytes),
     };
-    question.value_bytes = found.number(Fact::Value).or(value);
+    question.value_bytes = found.fact_bytes(Fact::Payload).or(value);
     let by_franz = found
-        .number(Fact::Compressed)
+        .fact_bytes(Fact::Compressed)
         .filter(|bytes| Some(*bytes) != record);
     let compressed = batch
         .filter(|_| is_compressed)

@@ -9,29 +9,26 @@ use std::sync::LazyLock;
 
 use regex::bytes::{Captures, Regex};
 use sizegate_protocol::error_code::INVALID_RECORD;
-use sizegate_protocol::vocabulary::{Codec, Gate, MAX_TOPIC_NAME_BYTES, Note, labelled};
+use sizegate_protocol::vocabulary::{
+    Codec, Field, Fields, Gate, MAX_TOPIC_NAME_BYTES, Note, labelled,
+};
 
 use super::table::{Means, Suspect, TABLE};
 use crate::explain::Question;
 use crate::explain::clients::{library_of, program_of};
 use sizegate_policy::Library;
-use sizegate_policy::refusal::MAX_TEXT_BYTES;
+use sizegate_policy::refusal::{MAX_TEXT_BYTES, MEMORY_LIMIT};
 
 /// The maximum length of a message with its log fields.
 const MAX_MESSAGE_BYTES: usize = 2048;
 
 labelled! {
-    /// A named group of the table. The groups of the last two lines are flags.
+    /// A named group of the table for which a refusal has no field. Those from `Observed` on are flags.
     #[allow(unreachable_pub, reason = "the macro declares it")]
     Fact {
-        Topic = "topic", ClientId = "client_id", Software = "software", Library = "library", Code = "code", Codec = "codec",
-        Allow = "allow", Gate = "gate", Source = "source", Rule = "rule", Member = "member", MemberRule = "member_rule",
-        MemberLimit = "member_limit", Side = "side", SideBytes = "side_bytes", Size = "size", Limit = "limit",
-        Headroom = "headroom", AlsoGates = "also_gates", AlsoLimit = "also_limit", Largest = "largest", Notes = "notes",
-        Batch = "batch", Uncompressed = "uncompressed", UncompressedBound = "uncompressed_bound", Compressed = "compressed",
-        Records = "records", Position = "position", Record = "record", Key = "key", Value = "value", Headers = "headers",
+        ClientId = "client_id", Software = "software", Payload = "payload", Encoded = "encoded", Compressed = "compressed",
         Observed = "observed", Diverted = "diverted", Offloaded = "offloaded", Forwarded = "forwarded", Delivered = "delivered",
-        AtLeast = "at_least", Unreadable = "unreadable", Memory = "memory", Writer = "writer", Misspelt = "misspelt",
+        Misspelt = "misspelt",
     }
 }
 
@@ -46,6 +43,8 @@ static OWN_START: LazyLock<Option<Regex>> =
 static COMPILED: LazyLock<Vec<(Regex, Means)>> = LazyLock::new(|| {
     let compile = |(pattern, means): &(&str, Means)| {
         let pattern = pattern
+            .replace("<size>", "(?<size_bytes>#)")
+            .replace("<limit>", "(?<limit_bytes>#)")
             .replace("TOPIC", "[a-z0-9._-]+?")
             .replace('#', "(?:[0-9]+(?:,[0-9]{3})*)")
             .replace(' ', "");
@@ -63,61 +62,64 @@ pub(super) struct Found {
     pub libraries: Vec<Library>,
     /// The size setting that an unknown sentence names.
     pub setting: Option<String>,
+    fields: Fields,
     facts: HashMap<Fact, String>,
 }
 
 impl Found {
     /// Returns whether the field `notes` has this word.
     pub(super) fn notes(&self, note: Note) -> bool {
-        self.lists(Fact::Notes, note.label())
+        self.lists(Field::Notes, note.label())
     }
 
     /// Returns whether a list has this word.
-    pub(super) fn lists(&self, fact: Fact, word: &str) -> bool {
-        self.text(fact)
+    pub(super) fn lists(&self, field: Field, word: &str) -> bool {
+        self.text(field)
             .is_some_and(|list| list.split(',').any(|listed| listed == word))
     }
 
     /// Returns whether one of sizegate's own messages ends before the fields that name its cause.
     pub(super) fn is_cut(&self) -> bool {
-        let cause = if self.has(Fact::Forwarded) {
-            Fact::Code
+        let cause = if self.says(Fact::Forwarded) {
+            Field::Code
         } else {
-            Fact::Source
+            Field::Source
         };
         self.suspects == [Suspect::Refusal]
             && !self.has(cause)
-            && !(self.has(Fact::Gate) && self.has(Fact::Limit))
+            && !(self.has(Field::Gate) && self.has(Field::LimitBytes))
     }
 
     /// Returns whether only the configuration and the cluster's settings can tell what to change: several settings may have
     /// to, or the fields do not say which setting of a member, or which record of a batch, is at fault.
     pub(super) fn needs_plan(&self) -> bool {
-        self.has(Fact::AlsoGates) || self.notes(Note::Plan) || self.lacks_details()
+        self.has(Field::AlsoGates) || self.notes(Note::Plan) || self.lacks_details()
     }
 
     /// Returns whether a refusal lacks the details that its advice depends on.
     pub(super) fn lacks_details(&self) -> bool {
-        self.has(Fact::Member) && !self.has(Fact::MemberLimit) || self.hides_records()
+        self.has(Field::Member) && !self.has(Field::MemberLimit) && !self.has(Field::MemberRule)
+            || self.hides_records()
     }
 
     /// Returns whether the fields of a refused batch of several records say nothing about those records. One of them may be
     /// much larger than their average.
     pub(super) fn hides_records(&self) -> bool {
         let is_described =
-            self.has(Fact::Largest) || self.notes(Note::Unmeasured) || self.is_unreadable();
-        self.has(Fact::Gate) && self.is_of_several() && !is_described
+            self.has(Field::LargestBytes) || self.notes(Note::Unmeasured) || self.is_unreadable();
+        self.has(Field::Gate) && self.is_of_several() && !is_described
     }
 
     /// Returns whether the batch could not be decoded. No other batch is refused with a size within its limit.
     pub(super) fn is_unreadable(&self) -> bool {
-        let sizes = self.number(Fact::Size).zip(self.number(Fact::Limit));
-        let is_within = self.has(Fact::Gate) && sizes.is_some_and(|(size, limit)| size <= limit);
-        (self.has(Fact::Unreadable) || is_within) && !self.lacks_memory()
+        let sizes = self.stated_bytes().zip(self.number(Field::LimitBytes));
+        let is_within = self.has(Field::Gate) && sizes.is_some_and(|(size, limit)| size <= limit);
+        (self.has(Field::Reason) || is_within) && !self.lacks_memory()
     }
 
     pub(super) fn lacks_memory(&self) -> bool {
-        self.has(Fact::Memory) || self.notes(Note::Memory)
+        self.text(Field::Reason).or(self.text(Field::Rule)) == Some(MEMORY_LIMIT)
+            || self.notes(Note::Memory)
     }
 
     /// Returns whether a limit on batches was applied to one of several records.
@@ -125,49 +127,65 @@ impl Found {
         let is_of_batches = self
             .gate()
             .is_some_and(|gate| !gate.is_per_record() && gate != Gate::Frame);
-        is_of_batches && self.has(Fact::Position) && self.number(Fact::Records) > Some(1)
+        is_of_batches && self.has(Field::Record) && self.number(Field::Records) > Some(1)
     }
 
     /// Returns the size of the largest of several records, if it may be too large on its own.
     pub(super) fn blamed_bytes(&self) -> Option<u64> {
-        self.number(Fact::Largest)
+        self.number(Field::LargestBytes)
             .filter(|_| !self.notes(Note::Total))
     }
 
-    pub(super) fn text(&self, fact: Fact) -> Option<&str> {
+    pub(super) fn text(&self, field: Field) -> Option<&str> {
+        self.fields.text(field)
+    }
+
+    pub(super) fn has(&self, field: Field) -> bool {
+        self.text(field).is_some()
+    }
+
+    pub(super) fn number(&self, field: Field) -> Option<u64> {
+        number(self.text(field)?)
+    }
+
+    pub(super) fn fact(&self, fact: Fact) -> Option<&str> {
         self.facts.get(&fact).map(String::as_str)
     }
 
-    pub(super) fn has(&self, fact: Fact) -> bool {
+    pub(super) fn says(&self, fact: Fact) -> bool {
         self.facts.contains_key(&fact)
     }
 
-    /// Returns a number that fits into Kafka's length fields.
-    pub(super) fn number(&self, fact: Fact) -> Option<u64> {
-        let number: i32 = self.text(fact)?.replace(',', "").parse().ok()?;
-        u64::try_from(number).ok()
+    pub(super) fn fact_bytes(&self, fact: Fact) -> Option<u64> {
+        number(self.fact(fact)?)
+    }
+
+    /// Returns the size or the lower bound that the message states.
+    pub(super) fn stated_bytes(&self) -> Option<u64> {
+        self.number(Field::SizeBytes)
+            .or(self.number(Field::AtLeastBytes))
     }
 
     /// Returns the size that was refused, or its lower bound. A sentence may say only that it exceeds the limit.
     pub(super) fn size(&self) -> Option<u64> {
-        self.number(Fact::Size).or(self.bound_from_limit())
+        self.stated_bytes().or(self.bound_from_limit())
     }
 
     /// Returns the smallest size above the limit, if measuring stopped early.
     pub(super) fn bound_from_limit(&self) -> Option<u64> {
-        let limit_bytes = self.number(Fact::Limit)?;
-        self.has(Fact::AtLeast)
+        let limit_bytes = self.number(Field::LimitBytes)?;
+        self.has(Field::AtLeastBytes)
             .then(|| limit_bytes.saturating_add(1))
     }
 
     pub(super) fn gate(&self) -> Option<Gate> {
-        self.text(Fact::Gate).and_then(Gate::from_label)
+        self.text(Field::Gate).and_then(Gate::from_label)
     }
 
     /// Returns whether the sizes are those of a whole batch of several records.
     fn is_of_several(&self) -> bool {
         matches!(self.gate(), None | Some(Gate::Batch | Gate::Uncompressed))
-            && self.number(Fact::Records) > Some(1)
+            && self.number(Field::Records) > Some(1)
             && !self.is_alone()
     }
 
@@ -180,61 +198,65 @@ impl Found {
     pub(super) fn refused_batch_bytes(&self) -> Option<u64> {
         let is_other = [Fact::Observed, Fact::Diverted, Fact::Offloaded]
             .into_iter()
-            .any(|fact| self.has(fact))
+            .any(|fact| self.says(fact))
             || self.is_unreadable()
             || self.lacks_memory();
-        let sizes = [Fact::Batch, Fact::Uncompressed, Fact::UncompressedBound]
-            .map(|fact| self.number(fact));
+        let sizes = [
+            Field::BatchBytes,
+            Field::UncompressedBytes,
+            Field::UncompressedAtLeastBytes,
+        ]
+        .map(|field| self.number(field));
         let bytes = sizes.into_iter().fold(self.size(), Option::max);
         bytes.filter(|_| self.is_of_several() && !is_other)
     }
 
     /// Returns whether the message says that the batch is compressed.
     pub(super) fn is_compressed(&self) -> bool {
-        let codec = self.text(Fact::Codec).and_then(Codec::from_label);
+        let codec = self.text(Field::Codec).and_then(Codec::from_label);
         codec.is_some_and(|codec| codec != Codec::None)
     }
 
     /// Returns whether the message gives only a lower bound on the size of the records. sizegate stops decoding soon after a
     /// limit, and decodes only the start of a batch that is too large on the wire.
     pub(super) fn is_inexact(&self) -> bool {
-        let is_unmeasured = self.has(Fact::Batch)
-            && !self.has(Fact::Uncompressed)
-            && (self.number(Fact::Records) > Some(1)
+        let is_unmeasured = self.has(Field::BatchBytes)
+            && !self.has(Field::UncompressedBytes)
+            && (self.number(Field::Records) > Some(1)
                 || self.is_compressed() && matches!(self.gate(), None | Some(Gate::Batch)));
-        self.has(Fact::AtLeast) || is_unmeasured || self.is_of_unnamed_record()
+        self.has(Field::AtLeastBytes) || is_unmeasured || self.is_of_unnamed_record()
     }
 
     /// Returns whether the broker has refused one of several records for its decompressed size. It does not say which.
     pub(super) fn is_of_unnamed_record(&self) -> bool {
-        self.is_total() && self.number(Fact::Code) == u64::try_from(INVALID_RECORD).ok()
+        self.is_total() && self.number(Field::Code) == u64::try_from(INVALID_RECORD).ok()
     }
 
     /// Returns the client's software, if sizegate has recorded it.
     pub(super) fn software(&self) -> Option<&str> {
-        self.text(Fact::Software)
+        self.fact(Fact::Software)
             .filter(|software| !software.is_empty())
     }
 
     /// Identifies the client. The client that sizegate recorded or named takes precedence over hints in the text.
     fn identify(&mut self, text: &[u8], libraries: &[Library], given_topic: &str) {
         let (client_id, software) = (
-            self.text(Fact::ClientId).unwrap_or_default(),
+            self.fact(Fact::ClientId).unwrap_or_default(),
             self.software(),
         );
         let libraries = library_of(client_id, software)
-            .or_else(|| Library::from_label(self.text(Fact::Library)?))
+            .or_else(|| Library::from_label(self.text(Field::Library)?))
             .map_or_else(|| libraries.to_vec(), |library| vec![library]);
         let names = [
-            Fact::Topic,
-            Fact::Rule,
-            Fact::Member,
-            Fact::MemberRule,
-            Fact::Side,
+            Field::Topic,
+            Field::Rule,
+            Field::Member,
+            Field::MemberRule,
+            Field::SideTopic,
         ];
         let names: Vec<&str> = names
             .into_iter()
-            .filter_map(|fact| self.text(fact))
+            .filter_map(|field| self.text(field))
             .chain([given_topic])
             .collect();
         let by_sign = || {
@@ -258,14 +280,22 @@ impl Found {
     /// Adds the facts of a match. The first value of each counts.
     fn add(&mut self, regex: &Regex, groups: Option<&Captures<'_>>) {
         for name in regex.capture_names().flatten() {
-            if let Some((fact, value)) =
-                Fact::from_label(name).zip(groups.and_then(|groups| groups.name(name)))
-            {
-                let value = || String::from_utf8_lossy(value.as_bytes()).into_owned();
-                self.facts.entry(fact).or_insert_with(value);
+            let Some(value) = groups.and_then(|groups| groups.name(name)) else {
+                continue;
+            };
+            let value = String::from_utf8_lossy(value.as_bytes());
+            if let Some(field) = Field::from_label(name) {
+                self.fields.add(field, value);
+            } else if let Some(fact) = Fact::from_label(name) {
+                self.facts.entry(fact).or_insert(value.into_owned());
             }
         }
     }
+}
+
+/// Parses a number that fits into Kafka's length fields.
+fn number(text: &str) -> Option<u64> {
+    u64::try_from(text.replace(',', "").parse::<i32>().ok()?).ok()
 }
 
 /// Finds the most specific kind of error in a text, and its largest occurrence. One about `topic` is preferred.
@@ -291,34 +321,38 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
         found.add(error, Some(&groups));
         if *suspects.first()? == Suspect::Refusal {
             let message = message.get(..own_bytes(message))?;
-            let fields = FIELDS.as_ref().and_then(|regex| regex.find(message));
-            let (fields, rest) = match fields {
-                Some(fields) => (fields.as_bytes(), message.get(fields.start()..)?),
-                None => Default::default(),
-            };
-            for (regex, means) in COMPILED.iter() {
-                match means {
-                    Means::Fields => found.add(regex, regex.captures(fields).as_ref()),
-                    Means::Sender => found.add(regex, regex.captures(rest).as_ref()),
-                    Means::Error(..) | Means::Context | Means::Client(_) => {}
+            if let Some(fields) = FIELDS.as_ref().and_then(|regex| regex.find(message)) {
+                found
+                    .fields
+                    .parse(&String::from_utf8_lossy(fields.as_bytes()));
+                for (regex, _) in COMPILED
+                    .iter()
+                    .filter(|(_, means)| matches!(means, Means::Logged))
+                {
+                    found.add(regex, regex.captures_at(message, fields.start()).as_ref());
                 }
             }
         }
         Some((sentence.start(), found))
     });
     let (start, mut found) = occurrences.max_by_key(|(_, found)| {
-        let sizes = [Fact::Size, Fact::Value, Fact::Record, Fact::Batch];
+        let sizes = [
+            found.blamed_bytes(),
+            found.stated_bytes(),
+            found.fact_bytes(Fact::Payload),
+            found.fact_bytes(Fact::Encoded),
+            found.number(Field::BatchBytes),
+        ];
+        let fields = Field::ALL.iter().filter(|field| found.has(**field));
         (
-            found.text(Fact::Topic) == Some(topic),
-            found
-                .blamed_bytes()
-                .or_else(|| sizes.into_iter().find_map(|fact| found.number(fact))),
-            found.facts.len(),
+            found.text(Field::Topic) == Some(topic),
+            sizes.into_iter().flatten().next(),
+            fields.count().saturating_add(found.facts.len()),
         )
     })?;
     for (regex, means) in COMPILED.iter() {
         // A log names the topic before the exception, so the nearest earlier mention is the best.
-        if matches!(means, Means::Context) && !found.has(Fact::Topic) {
+        if matches!(means, Means::Context) && !found.has(Field::Topic) {
             let earlier = regex.captures_iter(text.get(..start)?).last();
             found.add(regex, earlier.or_else(|| regex.captures(&text)).as_ref());
         }
@@ -432,7 +466,10 @@ mod tests {
             .iter()
             .flat_map(|(regex, _)| regex.capture_names().flatten())
         {
-            assert!(Fact::from_label(name).is_some(), "{name}");
+            assert!(
+                Field::from_label(name).is_some() != Fact::from_label(name).is_some(),
+                "{name}"
+            );
         }
     }
 }

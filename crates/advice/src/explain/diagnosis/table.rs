@@ -1,7 +1,8 @@
 //! The table of known error messages.
 //!
 //! A pattern ignores case, spaces and quotes. `TOPIC` stands for a topic name and `#` for a number. Each named group is a
-//! fact; see [`Fact`](super::reader::Fact). The sentences come from the source code of the clients and the broker.
+//! field of a refusal, or another [`Fact`](super::reader::Fact). `<size>` and `<limit>` stand for the numbers of the fields
+//! `size_bytes` and `limit_bytes`. The sentences come from the source code of the clients and the broker.
 
 use self::Suspect::{
     Batch, Buffer, Fetch, Fixed, Overfetch, Producer, Program, Refusal, Requests, Response, Sasl,
@@ -47,17 +48,15 @@ pub(super) enum Means {
     /// An error's own sentence: everything that can produce it, and the libraries that use these words if not all do.
     /// The first matching row decides, and one without suspects is not a size error.
     Error(&'static [Suspect], &'static [Library]),
-    /// Facts in the fields of a refusal, up to its id. Its sentences are never read, so they may be reworded.
-    Fields,
-    /// The client, which a log line names after those fields.
-    Sender,
+    /// A fact that only the log line of a refusal has. The sentences of a refusal are never read, so they may be reworded.
+    Logged,
     /// The topic of a failed send, anywhere in the text.
     Context,
     /// A sign of this client, anywhere in the text. It counts only if the client can write the error's sentence.
     Client(&'static str),
 }
 
-use Means::{Client, Context, Error, Fields, Sender};
+use Means::{Client, Context, Error, Logged};
 
 const fn ours(setting: &'static str, text: &'static str) -> Suspect {
     Fixed(By::Sizegate, setting, text)
@@ -111,14 +110,7 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     // sizegate
     // A long name ends with an ellipsis, and is whole only in the fields.
     (r"sizegate refused ((?<topic>TOPIC)|TOPIC\xE2\x80\xA6)-#:", Error(&[Refusal], &[])),
-    // 0.18.0 has no field for this limit.
-    (
-        concat!(
-            r"sizegate forwarded a batch for (?<topic>TOPIC)-#, but the broker refused it(?<forwarded>)",
-            r"([^\[]{0,400}? (its max.message.bytes of|than max.decompressed.message.bytes \() (?<limit>#) [^\[]{0,400} \[)?",
-        ),
-        Error(&[Refusal], &[]),
-    ),
+    (r"sizegate forwarded a batch for (?<topic>TOPIC)-#, but the broker refused it(?<forwarded>)", Error(&[Refusal], &[])),
     (
         r"sizegate (refused|(?<observed>would refuse)) (the configs of|to create|this topic too)",
         Error(&[ours("topic_config",
@@ -186,38 +178,11 @@ pub(super) const TABLE: &[(&str, Means)] = &[
              that line. Otherwise, check that the topic exists and that the client may write to it.")], &[]),
     ),
     (r"socket.request.max.bytes and was sent in parts(?<delivered>)", Error(&[Requests], &[])),
-    (r"gate=(?<gate>batch|uncompressed|record|estimate|key|value|headers|ratio|frame|codec|config)", Fields),
-    (r"[^_]size_bytes=(?<size>#)", Fields),
-    (r"gate=[a-z]+? ,? at_least_bytes=(?<size>#)(?<at_least>)", Fields),
-    (r"(?<memory>(reason|rule)=memory.limit)|(?<unreadable>reason=)", Fields),
-    (r"limit_bytes=(?<limit>#)", Fields),
-    (r"source=(?<source>rule|topic|broker|segment|family)", Fields),
-    (r"[^_]rule=(?<rule>.{1,200}?) ,? (allow|action|topic)=", Fields),
-    (r"member=(?<member>TOPIC) ,? (headroom_bytes|action)=", Fields),
-    (r"headroom_bytes=(?<headroom>#)", Fields),
-    (r"member_limit=(?<member_limit>topic|(?<writer>writer))", Fields),
-    (r"member_rule=(?<member_limit>(?<member_rule>.{1,200}?)) ,? (topic|(large|also|side)[a-z_]+|library|notes|id)=", Fields),
-    (r"allow=(?<allow>none|gzip|snappy|lz4|zstd)", Fields),
-    (r"topic=(?<topic>TOPIC) ,? partition=", Fields),
-    (r"batch_bytes=(?<batch>#)", Fields),
-    (r"uncompressed_bytes=(?<uncompressed>#)", Fields),
-    (r"uncompressed_at_least_bytes=(?<uncompressed_bound>#)", Fields),
-    (r"codec=(?<codec>none|gzip|snappy|lz4|zstd)", Fields),
-    (r"[^_]records=(?<records>#) ,? (record=(?<position>#))?", Fields),
-    (r"large_key_bytes=(?<key>#)", Fields),
-    (r"key_bytes=(?<key>#)", Fields),
-    (r"large_headers_bytes=(?<headers>#)", Fields),
-    (r"largest_bytes=(?<largest>#)", Fields),
-    (r"also_gates=(?<also_gates>[a-z,]+?) also_limit_bytes=(?<also_limit>#)", Fields),
-    (r"library=(?<library>[a-z-]+?) ,? (side_[a-z_]+|notes|id)=", Fields),
-    (r"(side_topic_bytes=(?<side_bytes>#))? side_topic=(?<side>TOPIC) notes=", Fields),
-    (r"notes=(?<notes>[a-z_,]+?) ,? (id=|\])", Fields),
-    (r"refused_by=broker ,? code=(?<code>#)", Fields),
-    (r"action=((?<observed>observe)|(?<diverted>divert))", Fields),
-    (r"client_id=(?<client_id>.{0,200}?) ,? (software=(?<software>.{0,200}?) ,?)? address=", Sender),
+    (r"action=((?<observed>observe)|(?<diverted>divert))", Logged),
+    (r"client_id=(?<client_id>.{0,200}?) ,? (software=(?<software>.{0,200}?) ,?)? address=", Logged),
     // Consumers
-    (r"RecordTooLargeError.{0,400}? larger than the fetch size (?<limit>#)?", Error(&[Fetch], PYTHON)),
-    (r"larger than the fetch size (?<limit>#)?", Error(&[Fetch], &[Java, KafkaPython, Aiokafka])),
+    (r"RecordTooLargeError.{0,400}? larger than the fetch size <limit>?", Error(&[Fetch], PYTHON)),
+    (r"larger than the fetch size <limit>?", Error(&[Fetch], &[Java, KafkaPython, Aiokafka])),
     (
         r"kafka\.common\.MessageSizeTooLargeException:? Found a message",
         Error(&[Fixed(By::Consumer, "fetch.message.max.bytes",
@@ -234,15 +199,15 @@ pub(super) const TABLE: &[(&str, Means)] = &[
         Error(&[Fixed(By::Consumer, "",
             "A record exceeds the consumer's fetch size. Raise that to the topic's max.message.bytes.")], &[]),
     ),
-    (r"Invalid (response|message) size (?<size>-?#) \(0\.\.(?<limit>#)\)", Error(&[Response], &[Librdkafka])),
+    (r"Invalid (response|message) size (?<size_bytes>-?#) \(0\.\.<limit>\)", Error(&[Response], &[Librdkafka])),
     (r"increase receive.message.max.bytes", Error(&[Response], &[Librdkafka])),
     (r"might be too large to fetch|consumption error: MessageSizeTooLarge", Error(&[NO_RECORD], &[Librdkafka])),
     (r"(ConsumeException|Consumer? error):? Broker: Message size too large", Error(&[NO_RECORD], &[Librdkafka])),
-    (r"Invalid frame length: (?<size>-?#)", Error(&[Response], PYTHON)),
-    (r"message of length (?<size>-?#) too large or too small", Error(&[Overfetch], SARAMA)),
+    (r"Invalid frame length: (?<size_bytes>-?#)", Error(&[Response], PYTHON)),
+    (r"message of length (?<size_bytes>-?#) too large or too small", Error(&[Overfetch], SARAMA)),
     (r"message is larger than Consumer.Fetch.Max", Error(&[Fetch], SARAMA)),
-    (r"invalid large response size (?<size>#) > limit (?<limit>#)", Error(&[Response], FRANZ)),
-    (r"Message too large, limit is (?<limit>#) bytes but got (?<size>#)", Error(&[Response], &[Rskafka])),
+    (r"invalid large response size <size> > limit <limit>", Error(&[Response], FRANZ)),
+    (r"Message too large, limit is <limit> bytes but got <size>", Error(&[Response], &[Rskafka])),
     (r"RecordTooLargeError|ConsumerFetchSizeTooSmall", Error(&[Fetch], PYTHON)),
     (r"MessageTooLargeToRead", Error(&[Fetch], &[])),
     (
@@ -264,26 +229,26 @@ pub(super) const TABLE: &[(&str, Means)] = &[
              instead.")], &[Librdkafka]),
     ),
     // A producer's own limit
-    (r"(is (?<size>#))? bytes when serialized which is larger than the total [a-z]+ buffer_memory", Error(&[Buffer], PYTHON)),
-    (r"(is (?<size>#))? bytes when serialized which is larger than the total memory", Error(&[Buffer], &[Java])),
-    (r"Attempt to allocate (?<size>#) bytes, but there is a hard limit of (?<limit>#)", Error(&[Buffer], &[Java])),
-    (r"(is (?<size>#))? bytes when serialized which is larger than [a-z]+ max_request_size", Error(&[Producer], PYTHON)),
+    (r"(is <size>)? bytes when serialized which is larger than the total [a-z]+ buffer_memory", Error(&[Buffer], PYTHON)),
+    (r"(is <size>)? bytes when serialized which is larger than the total memory", Error(&[Buffer], &[Java])),
+    (r"Attempt to allocate <size> bytes, but there is a hard limit of <limit>", Error(&[Buffer], &[Java])),
+    (r"(is <size>)? bytes when serialized which is larger than [a-z]+ max_request_size", Error(&[Producer], PYTHON)),
     (
-        r"(is (?<size>#))? bytes when serialized which is larger than ((?<limit>#),)? .{0,64}? max\.request",
+        r"(is <size>)? bytes when serialized which is larger than (<limit>,)? .{0,64}? max\.request",
         Error(&[Producer], &[Java]),
     ),
     (
-        r"(is (?<size>#))? bytes when serialized ,? which is larger( than (?<limit>#)(,|$))?",
+        r"(is <size>)? bytes when serialized ,? which is larger( than <limit>(,|$))?",
         Error(&[Producer], &[Java, KafkaPython, Aiokafka]),
     ),
     (r"(value of|configured with) the max.request.size configuration", Error(&[Producer], &[Java, KafkaPython, Aiokafka])),
     (
-        r"larger than configured Producer.MaxMessageBytes(: (?<size>#) > (?<limit>#))?|dropping message as it exceeds max_me",
+        r"larger than configured Producer.MaxMessageBytes(: <size> > <limit>)?|dropping message as it exceeds max_me",
         Error(&[Producer], SARAMA),
     ),
-    (r"will accept\.? \(uncompressed_bytes=(?<value>#)\)", Error(&[Producer], FRANZ)),
+    (r"will accept\.? \(uncompressed_bytes=(?<payload>#)\)", Error(&[Producer], FRANZ)),
     (
-        r"(Unable to produce message|Failed to produce message \((?<value>#) bytes\)): Broker: Message size too large",
+        r"(Unable to produce message|Failed to produce message \((?<payload>#) bytes\)): Broker: Message size too large",
         Error(&[Producer], &[Librdkafka]),
     ),
     (
@@ -331,19 +296,19 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     ),
     (
         concat!(
-            r"(?<size>#) bytes (in append to partition (?<topic>TOPIC)-#,)? which exceeds the maximum configured segment ",
-            r"size of (?<limit>#)",
+            r"<size> bytes (in append to partition (?<topic>TOPIC)-#,)? which exceeds the maximum configured segment ",
+            r"size of <limit>",
         ),
         Error(&[SEGMENT], &[]),
     ),
     (
-        r"in the append to (?<topic>TOPIC)-# is (?<size>#) bytes which exceeds the maximum configured value of (?<limit>#)",
+        r"in the append to (?<topic>TOPIC)-# is <size> bytes which exceeds the maximum configured value of <limit>",
         Error(&[MESSAGE], &[]),
     ),
     (
         concat!(
-            r"(?<size>#) bytes (in append to partition (?<topic>TOPIC)-#)? which exceeds the maximum configured (message)? ",
-            r"size of (?<limit>#)",
+            r"<size> bytes (in append to partition (?<topic>TOPIC)-#)? which exceeds the maximum configured (message)? ",
+            r"size of <limit>",
         ),
         Error(&[MESSAGE], &[]),
     ),
@@ -352,16 +317,16 @@ pub(super) const TABLE: &[(&str, Means)] = &[
         Error(&[MESSAGE, Batch], &[]),
     ),
     (r"batch larger than (the )? configured (server )? segment size|Record_?List_?Too_?Large", Error(&[SEGMENT], &[])),
-    (r"Invalid receive \(size = ((?<size>#)|.{0,24}?) larger than (?<limit>524288)\)", Error(&[Sasl], &[])),
+    (r"Invalid receive \(size = (<size>|.{0,24}?) larger than (?<limit_bytes>524288)\)", Error(&[Sasl], &[])),
     (r"Failing SASL authentication due to invalid receive size", Error(&[Sasl], &[])),
-    (r"Invalid receive \(size = (?<size>-?#) (larger than (?<limit>#))?\)", Error(&[Socket, Requests], &[])),
+    (r"Invalid receive \(size = (?<size_bytes>-?#) (larger than <limit>)?\)", Error(&[Socket, Requests], &[])),
     // An error code without a message
-    (r"\(uncompressed_bytes=(?<record>#), compressed_bytes=(?<compressed>#)\)", Error(SERVER, FRANZ)),
+    (r"\(uncompressed_bytes=(?<encoded>#), compressed_bytes=(?<compressed>#)\)", Error(SERVER, FRANZ)),
     (
-        r"(record size|actual_message_bytes=) (?<value>#) (exceeds max|,? max_message_bytes=) (?<limit>#)",
+        r"(record size|actual_message_bytes=) (?<payload>#) (exceeds max|,? max_message_bytes=) <limit>",
         Error(ANYONE, &[OtelCollector]),
     ),
-    (r"dropping too large message (of size (?<value>#))?", Error(ANYONE, &[Sarama])),
+    (r"dropping too large message (of size (?<payload>#))?", Error(ANYONE, &[Sarama])),
     (r"Message was too large, server rejected it", Error(ANYONE, SARAMA)),
     (r"(str=|Delivery failed (for message)?:) Broker: Message size too large", Error(SERVER, &[Librdkafka])),
     // Java prints this sentence only for a server's error, and a log may have other lines before it.

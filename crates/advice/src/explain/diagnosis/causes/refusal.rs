@@ -3,7 +3,7 @@
 use sizegate_protocol::error_code::{INVALID_RECORD, RECORD_LIST_TOO_LARGE};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Codec, Gate, Limit, LimitSource, MemberLimit, Note, OFFLOAD_MAX_BYTES,
+    Codec, Field, Gate, Limit, LimitSource, MemberLimit, Note, OFFLOAD_MAX_BYTES,
 };
 
 use super::Error;
@@ -29,12 +29,12 @@ impl Error<'_> {
                 [],
             )
         };
-        if found.has(Fact::Forwarded) && found.is_cut() {
+        if found.says(Fact::Forwarded) && found.is_cut() {
             return cut_off(By::Broker);
-        } else if found.has(Fact::Forwarded) {
+        } else if found.says(Fact::Forwarded) {
             return self.describe(Suspect::Topic(
                 match found
-                    .number(Fact::Code)
+                    .number(Field::Code)
                     .and_then(|code| code.try_into().ok())
                 {
                     Some(RECORD_LIST_TOO_LARGE) => TopicKey::Segment,
@@ -44,15 +44,16 @@ impl Error<'_> {
             ));
         }
         if found.notes(Note::SideFailed) {
-            let cure = found.text(Fact::Side).map(str::to_owned).and_then(|side| {
-                match found.number(Fact::SideBytes) {
+            let cure = found
+                .text(Field::SideTopic)
+                .map(str::to_owned)
+                .and_then(|side| match found.number(Field::SideTopicBytes) {
                     Some(bytes) => Some(Cure::Raise(Target::Topic(side, TopicKey::Message), bytes)),
                     None => Some(Cure::Raise(
                         Target::NewTopic(side),
                         self.record?.uncompressed_bytes.max(1 << 20),
                     )),
-                }
-            });
+                });
             return ours(
                 "divert",
                 "The side topic cannot take the record, so keep the rule and fix that topic. sizegate check --cluster checks it.",
@@ -66,7 +67,7 @@ impl Error<'_> {
             return cut_off(By::Sizegate);
         };
         let key = limit.gate.limit_key();
-        if found.has(Fact::Offloaded) {
+        if found.says(Fact::Offloaded) {
             return ours(
                 key,
                 "In enforce mode, the value goes to the object store. No limit needs to change.",
@@ -81,7 +82,7 @@ impl Error<'_> {
                 None,
             );
         } else if limit.gate == Gate::Codec {
-            let codec = found.text(Fact::Allow).and_then(Codec::from_label);
+            let codec = found.text(Field::Allow).and_then(Codec::from_label);
             return ours(
                 key,
                 "The topic's rule allows only certain codecs for large batches.",
@@ -91,7 +92,7 @@ impl Error<'_> {
             return self.not_shrinkable(&limit);
         } else if found.notes(Note::OffloadMax) {
             let size_bytes = found
-                .number(Fact::Size)
+                .stated_bytes()
                 .max(self.record.and_then(|record| record.value_bytes));
             return ours(
                 OFFLOAD_MAX_BYTES,
@@ -101,7 +102,7 @@ impl Error<'_> {
         }
         let lowest_bytes = limit
             .value
-            .min(found.number(Fact::AlsoLimit).unwrap_or(u64::MAX));
+            .min(found.number(Field::AlsoLimitBytes).unwrap_or(u64::MAX));
         if found.lacks_details() {
             return ours(
                 key,
@@ -109,7 +110,7 @@ impl Error<'_> {
                 None,
             );
         } else if let Some(record_bytes) = found
-            .number(Fact::Largest)
+            .number(Field::LargestBytes)
             .filter(|_| found.notes(Note::Total))
         {
             return ours(
@@ -132,9 +133,11 @@ impl Error<'_> {
             return ours(key, text, None);
         }
         let size_bytes = found
-            .number(Fact::Size)
+            .stated_bytes()
             .max(self.record.map(|record| record.size_at(limit.gate)));
-        let wire_bytes = found.number(Fact::Batch).filter(|_| !found.is_alone());
+        let wire_bytes = found
+            .number(Field::BatchBytes)
+            .filter(|_| !found.is_alone());
         let size_bytes = size_bytes.filter(|_| limit.gate != Gate::Ratio || wire_bytes.is_some());
         let cure = size_bytes
             .map(|bytes| Cure::of_limit(&limit, &self.topic(), bytes, wire_bytes.unwrap_or(1)));
@@ -200,7 +203,7 @@ impl Error<'_> {
         } else {
             let (bytes, records) = (
                 self.found.refused_batch_bytes(),
-                self.found.number(Fact::Records),
+                self.found.number(Field::Records),
             );
             let average_bytes = bytes.unwrap_or(0).div_ceil(records.unwrap_or(1).max(1));
             plan.add(Cure::of_total(
@@ -214,22 +217,21 @@ impl Error<'_> {
     /// Restores the limit that a refusal describes.
     fn limit(&self) -> Option<Limit> {
         let found = self.found;
-        let rule = found.text(Fact::MemberRule).or(found.text(Fact::Rule));
-        let source = found.text(Fact::Source).and_then(LimitSource::from_label);
+        let rule = found.text(Field::MemberRule).or(found.text(Field::Rule));
+        let source = found.text(Field::Source).and_then(LimitSource::from_label);
         let source = source.unwrap_or(LimitSource::Rule);
         let name = if source == LimitSource::Family {
-            Some(found.text(Fact::Member)?)
+            Some(found.text(Field::Member)?)
         } else {
             rule
         };
         Some(Limit {
             gate: found.gate()?,
-            value: found.number(Fact::Limit)?,
+            value: found.number(Field::LimitBytes)?,
             source,
             name: name.map(Into::into),
-            headroom_bytes: found.number(Fact::Headroom).unwrap_or(0),
-            member_limit: found
-                .has(Fact::Writer)
+            headroom_bytes: found.number(Field::HeadroomBytes).unwrap_or(0),
+            member_limit: (found.text(Field::MemberLimit) == Some("writer"))
                 .then_some(MemberLimit::Writer)
                 .or(rule.map(|rule| MemberLimit::Rule(rule.into()))),
         })
