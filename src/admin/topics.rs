@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use serde::Serialize;
 use sizegate_policy::{Limit, TopicPolicy};
 use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
-use sizegate_telemetry::{BatchCounts, GateCounts, LargestSizes, LastSizes};
+use sizegate_telemetry::{BatchCounts, GateCounts, LastSizes};
 
 /// One topic in `/api/v1/topics`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -28,7 +28,7 @@ pub struct TopicView {
     /// The most recently measured sizes. `None` in the same cases as `batches`.
     pub last: Option<LastSizes>,
     /// The largest sizes since startup. `None` in the same cases as `batches`.
-    pub largest: Option<LargestSizes>,
+    pub largest: Option<serde_json::Map<String, serde_json::Value>>,
     /// The gates at which a size was near or above the limit since startup.
     pub gates: Vec<GateCounts>,
     /// The gates whose largest size is only a lower bound.

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use serde_json::{Map, Value};
 use sizegate_protocol::text::first_chars;
+use sizegate_protocol::vocabulary::Gate;
 
 /// The maximum number of rows in a list.
 const MAX_ROWS: usize = 20_000;
@@ -45,6 +46,8 @@ pub(super) enum MergeRule {
     SumEach,
     /// A map of numbers, added by key.
     SumByKey,
+    /// An optional maximum for each gate that measures bytes, under the key of its limit.
+    MaxByGate,
     /// A set of strings.
     Texts,
     /// A value that is taken only from the local response.
@@ -177,6 +180,13 @@ impl MergeRule {
                 });
                 validate.collect::<Option<Map<_, _>>>().map(Value::Object)
             }
+            (Self::MaxByGate, Value::Object(mut sizes)) => {
+                let validate = Gate::sized().map(Gate::limit_key).map(|key| {
+                    let bytes = sizes.remove(key).unwrap_or_default();
+                    Some((key.to_owned(), Self::Optional(&Self::Max).validate(bytes)?))
+                });
+                validate.collect::<Option<Map<_, _>>>().map(Value::Object)
+            }
             (Self::Rows(rows), value) => list(&Self::Object(rows.fields), value, MAX_ROWS),
             _ => None,
         }
@@ -206,6 +216,12 @@ impl MergeRule {
             (Self::SumByKey, Value::Object(value), Value::Object(other)) => {
                 for (key, count) in other {
                     Self::Sum.merge(value.entry(key).or_insert_with(|| 0.into()), count);
+                }
+            }
+            (Self::MaxByGate, Value::Object(value), Value::Object(other)) => {
+                for (key, bytes) in other {
+                    Self::Optional(&Self::Max)
+                        .merge(value.entry(key).or_insert(Value::Null), bytes);
                 }
             }
             (Self::Texts, Value::Array(value), Value::Array(other)) => {

@@ -3,7 +3,7 @@
 //! Invariant: a field that is not listed here is never taken from a peer.
 
 use super::merge::MergeRule::{
-    Added, Count, Earliest, Flag, Latest, LocalOnly, Max, Min, Number, Object, Optional,
+    Added, Count, Earliest, Flag, Latest, LocalOnly, Max, MaxByGate, Min, Number, Object, Optional,
     Rows as List, Sum, SumByKey, SumEach, Text, Texts,
 };
 use super::merge::Order::{Ascending, Descending, Unsorted};
@@ -169,18 +169,7 @@ const TOPICS: Rows = Rows {
                 ("estimate_bytes", OPTIONAL_COUNT),
             ])),
         ),
-        (
-            "largest",
-            Optional(&Object(&[
-                ("batch_bytes", Optional(&Max)),
-                ("uncompressed_bytes", Optional(&Max)),
-                ("record_bytes", Optional(&Max)),
-                ("estimate_bytes", Optional(&Max)),
-                ("key_bytes", Optional(&Max)),
-                ("value_bytes", Optional(&Max)),
-                ("headers_bytes", Optional(&Max)),
-            ])),
-        ),
+        ("largest", Optional(&MaxByGate)),
         (
             "gates",
             List(&Rows {

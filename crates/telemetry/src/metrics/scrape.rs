@@ -147,14 +147,13 @@ fn topic_sizes(topics: &[Arc<TopicMetrics>], histograms: Histograms) -> Vec<Metr
         uncompressed.add(topic, |topic| topic.uncompressed_bytes.snapshot());
         record.add(topic, |topic| topic.record_bytes.snapshot());
         estimate.add(topic, |topic| topic.estimate_bytes.snapshot());
-        let sizes = topic.largest_sizes();
-        for (gate, bytes) in [
-            (Gate::Batch, sizes.batch_bytes),
-            (Gate::Uncompressed, sizes.uncompressed_bytes),
-            (Gate::Record, sizes.record_bytes),
-            (Gate::Estimate, sizes.estimate_bytes),
+        for gate in [
+            Gate::Batch,
+            Gate::Uncompressed,
+            Gate::Record,
+            Gate::Estimate,
         ] {
-            if let Some(bytes) = bytes {
+            if let Some(bytes) = topic.largest_bytes(gate) {
                 largest.gauge(&[topic.label(), gate.label()], bytes as f64);
             }
         }
