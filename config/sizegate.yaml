@@ -342,7 +342,8 @@ families:
   #store_options: {}
   # Earlier addresses of `store`, whose objects you have copied. Their tickets are redeemed from `store`. [live]
   #earlier_stores: [s3://old-bucket/claims]
-  # The location of objects with `lifetime: reference`. No lifecycle rule may cover it, and it must not overlap `store`.
+  # The location of objects with `lifetime: reference`, and of those whose topic may outlive `retention`. No lifecycle
+  # rule may cover it, and it must not overlap `store`.
   #reference_store: file:///var/lib/sizegate/referenced
   # Options of that store's client. Defaults to `store_options` if both stores have the same provider. [live]
   #reference_store_options: {}

@@ -3,5 +3,5 @@
 pub(crate) mod access;
 pub(crate) mod alter;
 pub(crate) mod newer_apis;
-pub(crate) mod probe;
+pub(crate) mod scratch;
 pub(crate) mod survey;

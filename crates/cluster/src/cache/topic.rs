@@ -34,7 +34,9 @@ pub struct Topic {
     is_from_clients: AtomicBool,
     seen_at: AtomicInstant,
     read_at: AtomicInstant,
-    settings: Mutex<SettingsLookup>,
+    /// The parts of a [`SettingsLookup`], which take less room separately.
+    last_read: Mutex<Option<Arc<TopicSettings>>>,
+    is_denied: AtomicBool,
     /// A copy of the settings that each batch reads.
     batch_configs: BatchConfigs,
 }
@@ -50,7 +52,8 @@ impl Topic {
             is_from_clients: AtomicBool::new(false),
             seen_at: AtomicInstant::default(),
             read_at: AtomicInstant::default(),
-            settings: Mutex::new(SettingsLookup::Unread),
+            last_read: Mutex::new(None),
+            is_denied: AtomicBool::new(false),
             batch_configs: BatchConfigs::default(),
         }
     }
@@ -86,12 +89,16 @@ impl Topic {
 
     /// Returns the state of the settings. The periodic refresh asks again for denied ones.
     pub fn settings(&self) -> SettingsLookup {
-        self.settings.lock().clone()
+        match self.learned() {
+            last_read if self.is_denied.load(Relaxed) => SettingsLookup::Denied(last_read),
+            Some(settings) => SettingsLookup::Known(settings),
+            None => SettingsLookup::Unread,
+        }
     }
 
     /// Returns the settings that were read last, from any broker, or `None` before the first response.
     pub fn learned(&self) -> Option<Arc<TopicSettings>> {
-        self.settings.lock().last_read().cloned()
+        self.last_read.lock().clone()
     }
 
     /// Returns the time since the limits were last read, or `None` before the first response.
@@ -139,18 +146,18 @@ impl Topic {
 
     /// Stores the configs from a request that was sent at `at`, unless newer ones are already stored.
     pub(crate) fn learn(&self, answer: Arc<TopicSettings>, at: Instant) {
-        let mut settings = self.settings.lock();
+        let mut last_read = self.last_read.lock();
+        self.is_denied.store(false, Relaxed);
         if self.read_at.get().is_none_or(|known| known <= at) {
             self.batch_configs.set(&answer);
-            *settings = SettingsLookup::Known(answer);
+            *last_read = Some(answer);
             self.read_at.set(at);
         }
     }
 
     /// Records that a broker has answered with an error that is not retriable.
     pub(crate) fn deny_settings(&self) {
-        let mut settings = self.settings.lock();
-        *settings = settings.denied();
+        self.is_denied.store(true, Relaxed);
     }
 
     pub(crate) fn read_at(&self) -> Option<Instant> {

@@ -2,13 +2,15 @@
 //!
 //! Only a Fetch or ShareFetch request that asks for records ends an absence, and only its response starts one.
 //!
-//! A consumer that was away for long can afford to wait. It would otherwise return only after its values have left the cache,
-//! or after its locks have expired. Its absence runs from the connection's previous response to a request for records until
-//! the next such request. From one second on, a response waits for its values for a tenth of that time, at most four seconds,
-//! even if it has other partitions' records. A prompt consumer's plain records never wait for the store, and nobody waits for
-//! reads that have all failed. A Fetch response with one partition's records waits no longer, because kafka-go's `MaxWait` is
-//! also its timeout. Nor does a redelivered record, or a share consumer that releases records would stand still. A ShareFetch
-//! waits at most half of what the absence leaves of its lock.
+//! A consumer that was away for long would return only after its values have left the cache, or after its locks have expired.
+//! From an absence of one second on, a response therefore waits for its values for a tenth of that time, at most four seconds,
+//! even if it has other partitions' records. A ShareFetch waits at most half of what the absence leaves of its lock.
+//!
+//! The wait is not extended for:
+//!
+//! * reads that have all failed;
+//! * a Fetch response with one partition's records, because kafka-go's `MaxWait` is also its timeout;
+//! * a redelivered record, because a share consumer that releases records would stand still.
 
 use std::time::{Duration, Instant};
 

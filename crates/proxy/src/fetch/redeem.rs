@@ -7,7 +7,7 @@
 //! 1. `candidates` finds the batches that may contain tickets.
 //! 2. `scan` opens them with `decode`, and verifies the tickets.
 //! 3. `choose` selects the records that fit the client's limits and the available memory, and `ahead` starts reading the
-//!    values that follow them. `findings` tells it which values the connection's earlier reads have found lost.
+//!    values that follow them. `unfinished` tells it which values the connection's earlier reads have found lost.
 //! 4. `resolve` waits for the values, or for the fallback topic if a value is lost.
 //! 5. `build` or `acquired` assembles the records, `encode` compresses them again, and `report` counts them. `filler`
 //!    takes a consumer past skipped records if no other record follows, and `waiting` keeps it before a withheld one.
@@ -29,7 +29,6 @@ mod decode;
 mod encode;
 mod fetched;
 mod filler;
-mod findings;
 mod job;
 mod offsets;
 mod queue;
@@ -39,6 +38,7 @@ mod resolve;
 mod run;
 mod scan;
 mod transactions;
+mod unfinished;
 mod waiting;
 
 pub(crate) use self::acquired::{Acquired, Split, check_acquired, redeem_acquired};

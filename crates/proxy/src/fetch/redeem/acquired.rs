@@ -65,7 +65,7 @@ impl Acquired {
             max_bytes: i32::MAX,
             end_offset: i64::MAX,
             horizon: Horizon::default(),
-            findings: Arc::default(),
+            unfinished: Arc::default(),
             records: self.records.clone(),
         };
         candidate.may_have_tickets().then_some(candidate)

@@ -37,7 +37,7 @@ pub(super) fn candidates(
     };
     let is_in_doubt = shared.are_ticket_topics_in_doubt(ctx.now);
     let mut queue = request.queue();
-    queue.findings.retain_requested(&request.partitions);
+    queue.unfinished.retain_requested(&request.partitions);
     for topic_entry in &layout.topics {
         let entries = topic_entry.partitions.clone().filter_map(|entry| {
             let partition = layout.partitions.get(entry)?;
@@ -78,7 +78,7 @@ pub(super) fn candidates(
                     topic.as_deref(),
                     claims.ticket_free(),
                 ),
-                findings: Arc::new(queue.findings.take(&key)),
+                unfinished: Arc::new(queue.unfinished.take(&key)),
                 key,
                 topic: topic.clone(),
                 requested: Requested::From(requested.map_or(i64::MIN, |state| state.offset)),

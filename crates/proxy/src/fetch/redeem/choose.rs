@@ -296,7 +296,7 @@ fn choose_record(
                 return Choice::Selected(Some(ticket(id, state)));
             }
             let mut finding = opened
-                .findings
+                .unfinished
                 .loss(&id)
                 .filter(|_| !values.is_cached(wanted));
             old_loss =

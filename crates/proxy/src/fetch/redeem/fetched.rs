@@ -73,7 +73,7 @@ pub(crate) fn redeem_fetched(
         })
         .await;
         request.queue().ahead.record(&chosen);
-        request.queue().findings.record(&chosen);
+        request.queue().unfinished.record(&chosen);
         let with_tickets = chosen
             .iter()
             .map(|partition| (partition.opened.key.clone(), build::served(partition)));

@@ -6,9 +6,8 @@
 //! librdkafka doubles its fetch size after each response that gives it no record, and reports `MSG_SIZE_TOO_LARGE` from the
 //! tenth on. It does neither after a control batch (`rd_kafka_msgset_reader_run`), so its fillers are marked as such.
 //!
-//! A redeemed partition has no batch without records, because some clients rewind or stall on one. Skipped offsets are a gap
-//! before the next record, or are covered by a filler batch whose only record precedes the requested offset. A client that
-//! asks for them again is served from the offset after them, however long it has paused.
+//! Skipped offsets before a record are only a gap, and need no filler. A client that asks for skipped offsets again is served
+//! from the offset after them, however long it has paused.
 
 use bytes::Bytes;
 use sizegate_policy::Library;

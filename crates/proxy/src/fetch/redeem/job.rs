@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::ahead::Horizon;
 use super::encode::Codecs;
-use super::findings::PartitionFindings;
 use super::offsets::Requested;
+use super::unfinished::PartitionReads;
 use crate::claims::{BatchId, ClaimTopic};
 use crate::cpu::{CpuShare, expected_batch_bytes};
 use crate::shared::Shared;
@@ -138,7 +138,7 @@ pub(crate) struct CandidatePartition {
     /// The first offset that the client may not read yet.
     pub(super) end_offset: i64,
     pub(super) horizon: Horizon,
-    pub(super) findings: Arc<PartitionFindings>,
+    pub(super) unfinished: Arc<PartitionReads>,
     /// The partition's records as the broker sent them.
     pub(super) records: Bytes,
     pub(super) batches: Vec<CandidateBatch>,

@@ -10,7 +10,7 @@ use sizegate_protocol::count::Count as _;
 use sizegate_store::ValuePin;
 
 use super::ahead::ReadAhead;
-use super::findings::Findings;
+use super::unfinished::UnfinishedReads;
 use crate::topics::OwnedKey;
 
 /// The partitions that returned tickets in the latest response, and the order in which they are served.
@@ -28,7 +28,7 @@ pub(super) struct PartitionQueue {
     /// The size of the latest response as the broker sent it.
     pub response_bytes: usize,
     pub ahead: ReadAhead,
-    pub findings: Findings,
+    pub unfinished: UnfinishedReads,
 }
 
 /// The share of a response that a partition with tickets had.

@@ -16,9 +16,9 @@ use uuid::Uuid;
 
 use super::decode::{BatchDecoder, Decoded, Reserved, Shortage};
 use super::filler::last_offset;
-use super::findings::PartitionFindings;
 use super::job::{CandidateBatch, CandidatePartition, Deadlines, Job, MAX_RESPONSE_BYTES};
 use super::offsets::Requested;
+use super::unfinished::PartitionReads;
 pub(super) use crate::claims::TicketStatus;
 use crate::claims::{ClaimTopic, Claims, RecordId};
 use crate::cpu::Role;
@@ -40,7 +40,7 @@ pub(super) struct OpenedPartition {
     pub max_bytes: i32,
     /// The first offset that the client may not read yet.
     pub end_offset: i64,
-    pub findings: Arc<PartitionFindings>,
+    pub unfinished: Arc<PartitionReads>,
     /// The partition's records as the broker sent them.
     pub records: Bytes,
     /// The batches that may be delivered; any later ones are left for the next request.
@@ -65,7 +65,7 @@ impl OpenedPartition {
             requested: candidate.requested.clone(),
             max_bytes: candidate.max_bytes,
             end_offset: candidate.end_offset,
-            findings: Arc::clone(&candidate.findings),
+            unfinished: Arc::clone(&candidate.unfinished),
             records: candidate.records.clone(),
             batches: Vec::new(),
             upcoming: Vec::new(),

@@ -2,7 +2,7 @@
 //!
 //! A broker that has no state for a producer accepts any sequence number. If later batches were forwarded, the broker
 //! would store them and reject the retry as out of order or duplicate, which librdkafka reports as delivered. Such batches
-//! are therefore **held**: they get a retriable error instead of being forwarded.
+//! are therefore **held**: they get `NOT_ENOUGH_REPLICAS (19)` instead of being forwarded.
 //!
 //! **After sizegate has failed a batch,** later ones are held until it is sent again or the producer gives up on it. Every client
 //! resends a batch after a retriable error. Java also resends a batch of several records after `MESSAGE_TOO_LARGE (10)`, in parts
@@ -15,10 +15,7 @@
 //! **After the broker has failed a batch,** a later one is held if it has waited in sizegate or unread in its socket, and its
 //! request may have begun to arrive before the error. Sent directly, it would have met the same fault; after the wait, the
 //! broker may have recovered. A held batch then holds the later ones like one that sizegate has failed, but never closes a
-//! connection.
-//!
-//! A held batch gets `NOT_ENOUGH_REPLICAS (19)`. After an error of the broker, sequence number 0 and a retry that begins
-//! after that error are never held.
+//! connection. Sequence number 0, and a retry that begins after the error, are never held.
 
 use std::time::Instant;
 

@@ -31,8 +31,12 @@ fn a_wait_for_a_value_leaves_a_slow_consumer_enough_of_its_lock() {
         scenario.clients[1] = producer((SCANS, 0), 6, &[3000, 6000]);
         let history = passes(&scenario);
         let shared = history.claims.shared.iter();
-        let mut plain = shared.filter(|((_, at), _)| !history.claims.tickets.contains_key(at));
-        assert!(plain.all(|(_, record)| record.deliveries.len() == 1));
+        let plain = shared.filter(|((_, at), _)| !history.claims.tickets.contains_key(at));
+        let deliveries = Vec::from_iter(plain.map(|(_, record)| record.deliveries.len()));
+        assert!(
+            !deliveries.is_empty() && deliveries.iter().all(|count| *count == 1),
+            "{deliveries:?}"
+        );
     }
 }
 

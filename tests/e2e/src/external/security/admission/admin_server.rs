@@ -9,7 +9,7 @@ use super::{ConfigFile, HANG_TIMEOUT, guarded, write};
 
 const PROTECTED: [&str; 5] = [
     "/",
-    "/page/app.js",
+    "/page/main.js",
     "/api/v1/config",
     "/api/v1/topics?peers=1",
     "/unknown",

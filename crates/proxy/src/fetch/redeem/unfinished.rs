@@ -3,7 +3,7 @@
 //! The shared cache forgets a loss within seconds, because the object may be restored. A consumer that is away for longer would
 //! otherwise start the same lookup with every request, and never see it end.
 //!
-//! Invariant: a finding serves only the same record, and only the connection's next response that has its partition.
+//! Invariant: a read serves only the same record, and only the connection's next response that has its partition.
 
 use std::collections::HashMap;
 
@@ -16,9 +16,9 @@ use crate::topics::OwnedKey;
 
 /// The unfinished reads of one partition.
 #[derive(Debug, Default)]
-pub(super) struct PartitionFindings(HashMap<RecordId, LossWatch>);
+pub(super) struct PartitionReads(HashMap<RecordId, LossWatch>);
 
-impl PartitionFindings {
+impl PartitionReads {
     /// Returns the record's read, if it has found the value lost or erased.
     pub(super) fn loss(&self, id: &RecordId) -> Option<PendingValue> {
         self.0.get(id)?.found()
@@ -27,21 +27,20 @@ impl PartitionFindings {
 
 /// The unfinished reads of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Findings(HashMap<(OwnedKey, i32), PartitionFindings>);
+pub(super) struct UnfinishedReads(HashMap<(OwnedKey, i32), PartitionReads>);
 
-impl Findings {
+impl UnfinishedReads {
     /// Forgets the records that a request no longer asks for.
     pub(super) fn retain_requested(&mut self, requested: &PartitionTable) {
-        self.0
-            .retain(|(topic, partition), PartitionFindings(reads)| {
-                let position = requested.partition(topic.borrowed(), *partition);
-                reads.retain(|id, _| position.is_some_and(|it| it.offset <= id.offset));
-                !reads.is_empty()
-            });
+        self.0.retain(|(topic, partition), PartitionReads(reads)| {
+            let position = requested.partition(topic.borrowed(), *partition);
+            reads.retain(|id, _| position.is_some_and(|it| it.offset <= id.offset));
+            !reads.is_empty()
+        });
     }
 
-    /// Removes and returns a partition's findings.
-    pub(super) fn take(&mut self, partition: &(OwnedKey, i32)) -> PartitionFindings {
+    /// Removes and returns a partition's reads.
+    pub(super) fn take(&mut self, partition: &(OwnedKey, i32)) -> PartitionReads {
         self.0.remove(partition).unwrap_or_default()
     }
 
