@@ -1,18 +1,43 @@
 //! `sizegate check --against`: shows a reviewer which topics a change of the configuration affects, and how.
+//!
+//! Invariant: if the new file refuses or diverts a record that the old one accepts, a stricter group has that change, or
+//! `not_compared` says what was left out.
+
+mod effective;
+mod examples;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use sizegate_advice::findings::Comparison;
-use sizegate_config::{Config, TopicPattern, changed_settings};
-use sizegate_policy::ClientRules;
+use sizegate_config::{Config, HIDDEN, TopicPattern, changed_settings};
 use sizegate_policy::facts::{ClusterFacts, TopicFacts};
-use sizegate_protocol::text::{counted, grouped, paragraph};
-use sizegate_protocol::vocabulary::{Action, Gate, OFFLOAD_MAX_BYTES};
+use sizegate_policy::{Client, ClientRules};
+use sizegate_protocol::text::{counted, grouped, paragraph, printable};
 
+use self::effective::{Effective, RETENTION, Side};
+use self::examples::Identity;
 use super::families::named_topics;
+
+const SECRETS: &str = "secrets, which are not read from the earlier file";
+const OVERLAPS: &str =
+    "overlaps of the rules' patterns, which are too many; --cluster compares the existing topics";
+const CLIENTS: &str = "rules with `clients`, whose patterns have too many combinations";
+const FAMILIES: &str = "families that only a pattern names, except for one example each; --cluster compares the existing ones";
+/// The settings that can refuse a record outside of any rule.
+const OTHER_SETTINGS: [(&str, &str); 2] = [
+    (
+        "memory.",
+        "the batches that are too large for the new memory settings",
+    ),
+    (
+        "claim_check.",
+        "tickets that producers copy, which the new claim_check settings may not verify",
+    ),
+];
 
 /// The differences between two configurations.
 #[derive(Debug, Serialize)]
@@ -20,6 +45,10 @@ pub(super) struct Differences {
     /// The stricter groups first, and then in the order of their first topics.
     groups: Vec<Group>,
     settings: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_compared: Vec<&'static str>,
+    #[serde(skip)]
+    is_offline: bool,
 }
 
 /// The topics that change in the same way.
@@ -29,16 +58,16 @@ struct Group {
     /// The old and the new value of each key that differs.
     changes: Map<String, Value>,
     is_stricter: bool,
+    /// The topic is invented, and stands for all that match the same patterns.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_example: bool,
+    /// An example of the clients that the change concerns, unless it concerns those without a rule of their own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client: Option<Identity>,
 }
 
-/// The settings in effect for one topic.
-struct Effective {
-    rule: Option<String>,
-    action: Action,
-    limits: BTreeMap<Gate, f64>,
-    offload_above_bytes: Option<u64>,
-    offload_max_bytes: Option<u64>,
-}
+/// The groups by their strictness, changes and client.
+type Groups = BTreeMap<(bool, String, Option<Identity>), Group>;
 
 impl Differences {
     /// Compares the policies of a cluster's topics.
@@ -47,18 +76,26 @@ impl Differences {
         new: &Config,
         facts: &ClusterFacts,
     ) -> Result<Self, String> {
-        Self::of(old, new, facts, |_| true)
+        let mut differences = Self::without_groups(old, new);
+        let clients = differences.clients(old, new);
+        let names = Vec::from_iter(facts.topics.iter().map(|topic| &*topic.name));
+        differences.set_groups(groups([old, new], facts, &names, &clients)?);
+        Ok(differences)
     }
 
-    /// Compares the policies of the names in either file, of the rules' globs as if they were names, and of `*`, which stands
-    /// for all other topics.
+    /// Compares the policies of the names in either file, of the rules' globs as if they were names, of `*`, and of an example
+    /// for every other combination of matching patterns.
     pub(super) fn offline(old: &Config, new: &Config) -> Result<Self, String> {
-        let names = [named_topics(old), named_topics(new), vec!["*".into()]];
-        let names = BTreeSet::from_iter(names.concat()).into_iter();
-        let facts = ClusterFacts {
-            topics: names.map(|name| TopicFacts::unknown(name, false)).collect(),
-            ..ClusterFacts::default()
+        let mut differences = Self {
+            is_offline: true,
+            ..Self::without_groups(old, new)
         };
+        if differences.settings.is_empty() {
+            return Ok(differences);
+        }
+        let (configs, clients) = ([old, new], differences.clients(old, new));
+        let named =
+            BTreeSet::from_iter([named_topics(old), named_topics(new), vec!["*".into()]].concat());
         let patterns = old
             .rules
             .iter()
@@ -66,146 +103,230 @@ impl Differences {
             .flat_map(|rule| &rule.topics);
         let in_rules = BTreeSet::from_iter(patterns.map(TopicPattern::text));
         // The families' globs only help to resolve the families.
-        Self::of(old, new, &facts, |name| {
-            name == "*" || !name.contains(['*', '?']) || in_rules.contains(name)
-        })
+        let mut names = Vec::from_iter(named.iter().map(|name| &**name));
+        names.retain(|name| *name == "*" || !name.contains(['*', '?']) || in_rules.contains(*name));
+        let mut found = groups(configs, &unknown_topics(&named), &names, &clients)?;
+
+        let examples = examples::topics(configs, &names);
+        differences
+            .not_compared
+            .extend(examples.is_none().then_some(OVERLAPS));
+        let examples = Vec::from_iter(examples.iter().flatten().map(String::as_str));
+        let all = named
+            .iter()
+            .cloned()
+            .chain(examples.iter().copied().map(Arc::from));
+        for (key, mut group) in groups(
+            configs,
+            &unknown_topics(&all.collect()),
+            &examples,
+            &clients,
+        )? {
+            group.topics.truncate(1);
+            found.entry(key).or_insert(Group {
+                is_example: true,
+                ..group
+            });
+        }
+        let families = configs
+            .iter()
+            .flat_map(|config| &config.families.members)
+            .filter(|family| family.enforce);
+        let mut patterns =
+            families.flat_map(|it| it.retry.iter().chain(&it.dead_letter).chain([&it.main]));
+        differences
+            .not_compared
+            .extend(patterns.any(|it| !it.is_exact()).then_some(FAMILIES));
+        differences.set_groups(found);
+        Ok(differences)
     }
 
-    fn of(
-        old: &Config,
-        new: &Config,
-        facts: &ClusterFacts,
-        is_compared: impl Fn(&str) -> bool,
-    ) -> Result<Self, String> {
-        let (before, after) = (Comparison::new(old, facts)?, Comparison::new(new, facts)?);
-        let names = BTreeSet::from_iter(facts.topics.iter().map(|topic| &topic.name));
-        let mut groups: BTreeMap<(bool, String), Group> = BTreeMap::new();
-        for name in names.into_iter().filter(|name| is_compared(name)) {
-            let (old, new) = (Effective::of(&before, name), Effective::of(&after, name));
-            let (changes, is_stricter) = (new.changes_from(&old), new.is_stricter_than(&old));
-            if changes.is_empty() {
-                continue;
-            }
-            let group = groups.entry((is_stricter, json!(changes).to_string()));
-            let topics = Vec::new();
-            let group = group.or_insert(Group {
-                topics,
-                changes,
-                is_stricter,
-            });
-            group.topics.push(name.to_string());
+    fn without_groups(old: &Config, new: &Config) -> Self {
+        let settings = changed_settings(old, new);
+        let has_secrets = [old, new]
+            .iter()
+            .any(|config| config.to_json().to_string().contains(HIDDEN));
+        let others = OTHER_SETTINGS.iter().filter(|(prefix, _)| {
+            let mut changed = settings
+                .iter()
+                .filter(|setting| !setting.starts_with(RETENTION));
+            changed.any(|setting| setting.starts_with(prefix))
+        });
+        Self {
+            groups: Vec::new(),
+            not_compared: others
+                .map(|(_, what)| *what)
+                .chain(has_secrets.then_some(SECRETS))
+                .collect(),
+            settings,
+            is_offline: false,
         }
-        let mut groups = Vec::from_iter(groups.into_values());
-        groups.sort_by(|a, b| (!a.is_stricter, &a.topics).cmp(&(!b.is_stricter, &b.topics)));
-        Ok(Self {
-            groups,
-            settings: changed_settings(old, new),
-        })
+    }
+
+    fn clients(&mut self, old: &Config, new: &Config) -> Vec<Identity> {
+        let clients = examples::clients([old, new]);
+        self.not_compared
+            .extend(clients.is_none().then_some(CLIENTS));
+        clients.unwrap_or_default()
+    }
+
+    fn set_groups(&mut self, groups: Groups) {
+        self.groups = Vec::from_iter(groups.into_values());
+        (self.groups).sort_by(|a, b| {
+            (!a.is_stricter, a.is_example, &a.topics).cmp(&(
+                !b.is_stricter,
+                b.is_example,
+                &b.topics,
+            ))
+        });
     }
 
     /// Describes the differences in a section of their own.
     pub(super) fn text(&self) -> String {
-        if self.groups.is_empty() && self.settings.is_empty() {
-            return "\nNothing has changed.\n".to_owned();
-        }
         let mut text = String::new();
-        for Group {
-            topics,
-            changes,
-            is_stricter,
-        } in &self.groups
-        {
-            let kind = if *is_stricter { "stricter" } else { "changed" };
-            let _ = writeln!(text, "\n{kind}: {}", counted(topics.len() as u64, "topic"));
-            text += &paragraph("  topics: ", &topics.join(" "));
-            for (key, change) in changes {
+        for group in &self.groups {
+            let kind = if group.is_stricter {
+                "stricter"
+            } else {
+                "changed"
+            };
+            let (count, label) = if group.is_example {
+                (
+                    "other topics that the patterns match".to_owned(),
+                    "  example: ",
+                )
+            } else {
+                (counted(group.topics.len() as u64, "topic"), "  topics: ")
+            };
+            let _ = writeln!(text, "\n{kind}: {count}");
+            text += &paragraph(label, &group.topics.join(" "));
+            if let Some(Identity {
+                client_id,
+                principal,
+                software,
+            }) = &group.client
+            {
+                let parts = [
+                    ("client id", client_id),
+                    ("principal", principal),
+                    ("software", software),
+                ];
+                let parts = parts
+                    .iter()
+                    .filter_map(|(what, name)| Some(format!("{what} {:?}", name.as_ref()?)));
+                let _ = writeln!(
+                    text,
+                    "  for clients such as: {}",
+                    Vec::from_iter(parts).join(", ")
+                );
+            }
+            for (key, change) in &group.changes {
                 let [old, new] = ["old", "new"].map(|side| value_text(change.get(side)));
                 let _ = writeln!(text, "  {key}: {old} -> {new}");
             }
+            if self.is_offline && group.changes.contains_key(RETENTION) {
+                text += "  This may end offloading, depending on each topic's retention. --cluster shows where it does.\n";
+            }
         }
-        if self.groups.is_empty() {
-            text += "\nThe rule, action and limits of the compared topics stay the same.\n";
+        if self.settings.is_empty() {
+            text += if self.not_compared.is_empty() {
+                "\nNothing has changed.\n"
+            } else {
+                "\nNo compared setting has changed.\n"
+            };
+        } else {
+            if self.groups.is_empty() {
+                text += "\nThe policy of the compared topics stays the same.\n";
+            }
+            text += "\nchanged settings:\n";
+            text.extend(self.settings.iter().map(|setting| format!("  {setting}\n")));
         }
-        text += "\nchanged settings:\n";
-        text.extend(self.settings.iter().map(|setting| format!("  {setting}\n")));
+        text.extend(
+            self.not_compared
+                .iter()
+                .map(|what| paragraph("not compared: ", what)),
+        );
         text
     }
 }
 
-fn value_text(value: Option<&Value>) -> String {
-    match value {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Number(number)) => number.as_u64().map_or_else(|| number.to_string(), grouped),
-        _ => "none".to_owned(),
+fn unknown_topics(names: &BTreeSet<Arc<str>>) -> ClusterFacts {
+    ClusterFacts {
+        topics: names
+            .iter()
+            .map(|name| TopicFacts::unknown(Arc::clone(name), false))
+            .collect(),
+        ..ClusterFacts::default()
     }
 }
 
-/// Returns the gates that have a key in `limits`.
-fn limit_gates() -> impl Iterator<Item = Gate> {
-    [Gate::Batch, Gate::Uncompressed]
-        .into_iter()
-        .chain(Gate::PER_RECORD)
-        .chain([Gate::Ratio])
-}
-
-impl Effective {
-    fn of(comparison: &Comparison<'_>, topic: &str) -> Self {
-        let policy = comparison.policy.for_topic(topic);
-        let batch = comparison.batch_limit(&policy, topic);
-        let sizes = batch.iter().chain(policy.inside_limits());
-        let sizes = sizes.map(|limit| (limit.gate, limit.value as f64));
-        let rule = comparison
-            .policy
-            .rule_in_effect(topic, &ClientRules::default());
-        Self {
-            rule: rule.map(|rule| rule.name.clone()),
-            action: policy.action,
-            // The ratio's own limit is rounded.
-            limits: sizes
-                .chain(policy.inside.ratio.map(|ratio| (Gate::Ratio, ratio)))
-                .collect(),
-            offload_above_bytes: policy.offload.as_ref().map(|it| it.above_bytes),
-            offload_max_bytes: policy.offload_maximum.as_ref().map(|it| it.value),
+/// Groups the changes of these topics, for an unidentified client and for each example that a rule treats differently.
+fn groups(
+    configs: [&Config; 2],
+    facts: &ClusterFacts,
+    names: &[&str],
+    clients: &[Identity],
+) -> Result<Groups, String> {
+    let [old, new] = configs.map(|config| Comparison::new(config, facts).map(Side::new));
+    let sides = [old?, new?];
+    let mut distinct = vec![(None, [ClientRules::default(), ClientRules::default()])];
+    for identity in clients.iter().filter(|it| **it != Identity::default()) {
+        let client = Client {
+            client_id: identity.client_id.as_deref(),
+            principal: identity.principal.as_deref(),
+            software: identity.software.as_deref(),
+        };
+        let rules = sides
+            .each_ref()
+            .map(|side| side.comparison.policy.client_rules(client));
+        if distinct.iter().all(|(_, known)| *known != rules) {
+            distinct.push((Some(identity), rules));
         }
     }
-
-    /// Returns each key with its value, which is null if it is not set.
-    fn values(&self) -> impl Iterator<Item = (&'static str, Value)> {
-        let limit = |gate: Gate| match self.limits.get(&gate) {
-            Some(limit) if limit.fract() == 0.0 => (gate.limit_key(), json!(*limit as u64)),
-            limit => (gate.limit_key(), json!(limit)),
-        };
-        [("rule", json!(self.rule)), ("action", json!(self.action))]
-            .into_iter()
-            .chain(limit_gates().map(limit))
-            .chain([
-                ("offload.above", json!(self.offload_above_bytes)),
-                (OFFLOAD_MAX_BYTES, json!(self.offload_max_bytes)),
-            ])
-    }
-
-    fn changes_from(&self, old: &Self) -> Map<String, Value> {
-        let changed = old
-            .values()
-            .zip(self.values())
-            .filter(|(old, new)| old != new);
-        changed
-            .map(|((key, old), (_, new))| (key.to_owned(), json!({"old": old, "new": new})))
-            .collect()
-    }
-
-    /// Returns whether a record that reached Kafka or the store before may now be refused or diverted.
-    fn is_stricter_than(&self, old: &Self) -> bool {
-        let lowers_limit = (self.limits.iter())
-            .any(|(gate, new)| old.limits.get(gate).is_none_or(|old| new < old));
-        let lowers_maximum = old.offload_above_bytes.is_some()
-            && self.offload_max_bytes.unwrap_or(u64::MAX)
-                < old.offload_max_bytes.unwrap_or(u64::MAX);
-        let stops_helping = self.action != old.action
-            && matches!(
-                old.action,
-                Action::Observe | Action::Offload | Action::Divert
+    let ([before, after], mut groups) = (&sides, Groups::new());
+    for name in names {
+        // A member can inherit a rule for some clients.
+        let has_client_rules = sides
+            .iter()
+            .map(|side| &side.comparison.policy)
+            .any(|policy| {
+                policy.rules_for_some_clients(name).next().is_some()
+                    || policy.families().of_member(name).next().is_some()
+            });
+        let mut seen = BTreeSet::new();
+        for (client, [old, new]) in
+            distinct
+                .iter()
+                .take(if has_client_rules { usize::MAX } else { 1 })
+        {
+            let (old, new) = (
+                Effective::of(before, name, old),
+                Effective::of(after, name, new),
             );
-        self.action != Action::Observe && (lowers_limit || lowers_maximum || stops_helping)
+            let (changes, is_stricter) = (new.changes_from(&old), new.is_stricter_than(&old));
+            let text = json!(changes).to_string();
+            if !changes.is_empty() && seen.insert((is_stricter, text.clone())) {
+                let (topics, client, is_example) = (Vec::new(), client.cloned(), false);
+                let group = groups.entry((is_stricter, text, client.clone()));
+                let group = group.or_insert(Group {
+                    topics,
+                    changes,
+                    is_stricter,
+                    is_example,
+                    client,
+                });
+                group.topics.push((*name).to_owned());
+            }
+        }
+    }
+    Ok(groups)
+}
+
+fn value_text(value: Option<&Value>) -> String {
+    match value {
+        Some(Value::String(text)) => printable(text.as_bytes()),
+        Some(Value::Number(number)) => number.as_u64().map_or_else(|| number.to_string(), grouped),
+        None | Some(Value::Null) => "none".to_owned(),
+        Some(other) => other.to_string().replace('"', ""),
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Component, Path};
 
 /// The replacement for text that may be a secret.
-pub(crate) const HIDDEN: &str = "(hidden)";
+pub const HIDDEN: &str = "(hidden)";
 
 /// Extensions that mark a bare word as the name of a file.
 const FILE_EXTENSIONS: [&str; 10] = [

@@ -51,7 +51,8 @@ pub(crate) const RECORD_KEY: RecordKey = RecordKey::None;
 
 // The `families` section.
 pub(crate) const DETECT: bool = true;
-pub(crate) const HEADROOM_BYTES: u64 = 64 * KIB;
+/// The default of `families.headroom`.
+pub const HEADROOM_BYTES: u64 = 64 * KIB;
 pub(crate) const ALIGNMENT_ENFORCE: bool = true;
 
 // The `rules` section.
