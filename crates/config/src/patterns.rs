@@ -95,6 +95,9 @@ impl TopicPattern {
         }
         Self::parse(text, None).map_err(|reason| match reason.as_str() {
             "" => "the pattern is longer than a topic's name".to_owned(),
+            _ if regex_source(text).is_none() => {
+                format!("{reason}; a regular expression needs slashes: `/{text}/`")
+            }
             _ => reason,
         })
     }

@@ -9,12 +9,13 @@
 use std::sync::Arc;
 
 use sizegate_cluster::StoredBatch;
-use sizegate_policy::{RecordSummary, Size, Violation};
+use sizegate_policy::{Policy, RecordSummary, Size, Violation};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::inspect::BatchMaxima;
-use sizegate_proxy::{ConfirmationCache, DryRun, Shared};
+use sizegate_protocol::vocabulary::Action;
+use sizegate_proxy::{ConfirmationCache, DryRun, PredictedVerdict, Shared};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
@@ -91,6 +92,7 @@ impl Pool {
             let (confirmed, runtime) = (confirmed.clone(), Handle::current());
             spawn_blocking(move || {
                 let worker = Worker {
+                    policy: shared.policy.load_full(),
                     trial: DryRun::new(shared, confirmed),
                     decoders: Decoders::default(),
                 };
@@ -185,6 +187,7 @@ impl TopicWork {
 
 /// A worker that evaluates one batch at a time.
 struct Worker {
+    policy: Arc<Policy>,
     trial: DryRun,
     decoders: Decoders,
 }
@@ -222,10 +225,27 @@ impl Worker {
             return;
         }
         let measured = tally.measure(&header, &batch.bytes, nth, &mut self.decoders);
-        let tried = self
+        let mut tried = self
             .trial
             .judge(topic, partition, &batch.bytes, measured)
             .await;
+        // The stored ticket passes, but its producer sent the value.
+        if let Some(bytes) = tally.last_offloaded_bytes.filter(|_| tried.over.is_empty())
+            && let policy = self.policy.for_topic(topic)
+            && let Some(limit) = policy.offload_maximum.filter(|limit| bytes > limit.value)
+        {
+            tried.over.push(Violation {
+                limit,
+                size: Size::Exact(bytes),
+                record: None,
+                unreadable: None,
+            });
+            tried.fate = if policy.action == Action::Observe {
+                PredictedVerdict::Observed
+            } else {
+                PredictedVerdict::Refused
+            };
+        }
         tally.record_verdict(&tried, (partition, batch.base_offset), |violation| {
             largest_size(violation, &header, measured)
         });

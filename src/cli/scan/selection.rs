@@ -6,7 +6,7 @@ use sizegate_advice::findings::{InternalTopicOwner, internal_topic_owner};
 use sizegate_config::TopicPattern;
 use sizegate_proxy::Shared;
 
-use crate::cli::suggest::first_unmatched;
+use crate::cli::suggest::{first_unmatched, pattern_hint};
 
 /// Returns whether the arguments ask for a survey, because one of them is a glob or a regular expression.
 pub(super) fn is_survey(patterns: &[TopicPattern]) -> bool {
@@ -32,9 +32,10 @@ pub(super) async fn topics(
     let wide = Vec::from_iter(patterns.iter().filter(|it| !it.is_exact()).cloned());
     if let Some(pattern) = first_unmatched(&wide, &listed) {
         return Err(format!(
-            "no topic matches `{}`. A pattern skips side topics, fallback topics, Kafka's own, and those \
+            "no topic matches `{}`.{} A pattern skips side topics, fallback topics, Kafka's own, and those \
              without the Describe permission",
-            pattern.text()
+            pattern.text(),
+            pattern_hint(pattern)
         ));
     }
     let matchers = Vec::from_iter(wide.iter().map(TopicPattern::compile));

@@ -10,7 +10,7 @@ use sizegate_protocol::vocabulary::LimitSource;
 use super::tally::{Example, FindingKind, Occurrences, ScanFinding, TopicTally};
 
 /// Formats one row per topic, largest record first, and then the details of the topics that are over a limit.
-pub(super) fn survey(tallies: &[(String, TopicTally)]) -> String {
+pub(super) fn survey(tallies: &[(String, TopicTally)], without_records: &str) -> String {
     let mut tallies = Vec::from_iter(tallies);
     tallies.sort_by_key(|(_, tally)| Reverse(tally.largest_record().map(Size::bytes)));
     let mut rows = vec![row(["TOPIC", "LARGEST RECORD", "VERDICT"])];
@@ -18,7 +18,11 @@ pub(super) fn survey(tallies: &[(String, TopicTally)]) -> String {
         let largest = tally
             .largest_record()
             .map_or_else(|| "-".to_owned(), size_text);
-        row([topic, &largest, tally.worst_verdict()])
+        row([
+            topic,
+            &largest,
+            tally.worst_verdict().unwrap_or(without_records),
+        ])
     }));
     let over = tallies.iter().filter(|(_, tally)| tally.is_over_limit());
     table(&rows) + "\n" + &String::from_iter(over.map(|(topic, tally)| text(topic, tally)))

@@ -16,7 +16,7 @@ use sizegate_proxy::{DryRunResult, PredictedVerdict};
 use sizegate_ticket::{Searcher, has_header_name};
 
 use super::sketch::Sketch;
-use super::tickets::has_ticket;
+use super::tickets::largest_value_bytes;
 use crate::cli::suggest::{Histogram, MeasuredTopic, Unmeasured};
 
 /// The maximum number of uncompressed bytes measured per batch.
@@ -108,7 +108,10 @@ pub(super) struct TopicTally {
     pub(super) sample: u64,
     /// An upper bound on the uncompressed size of the batches that `sample` skipped; infinite if one was compressed.
     skipped_max_bytes: f64,
-    has_tickets: bool,
+    /// The size of the largest offloaded value, if a batch has tickets.
+    offloaded_max_bytes: Option<u64>,
+    /// The same for the batch that was measured last.
+    pub(super) last_offloaded_bytes: Option<u64>,
     max_examples: usize,
 }
 
@@ -130,6 +133,7 @@ impl TopicTally {
         decoders: &mut Decoders,
     ) -> Option<BatchMaxima> {
         self.batches.increment();
+        self.last_offloaded_bytes = None;
         let wire_bytes = header.wire_bytes();
         self.bytes.increase_by(wire_bytes);
         self.sketch(Gate::Batch, wire_bytes);
@@ -185,7 +189,8 @@ impl TopicTally {
     }
 
     fn look_for_tickets(&mut self, batch: &Bytes, decoders: &mut Decoders) {
-        self.has_tickets = self.has_tickets || has_ticket(batch, decoders);
+        self.last_offloaded_bytes = largest_value_bytes(batch, decoders);
+        self.offloaded_max_bytes = self.offloaded_max_bytes.max(self.last_offloaded_bytes);
     }
 
     fn sketch(&mut self, gate: Gate, bytes: u64) {
@@ -218,7 +223,7 @@ impl TopicTally {
             ours.increase_by(theirs);
         }
         self.skipped_max_bytes = self.skipped_max_bytes.max(other.skipped_max_bytes);
-        self.has_tickets |= other.has_tickets;
+        self.offloaded_max_bytes = self.offloaded_max_bytes.max(other.offloaded_max_bytes);
         for (label, count) in other.verdicts {
             self.verdicts.entry(label).or_default().increase_by(count);
         }
@@ -339,22 +344,23 @@ impl TopicTally {
             .any(|finding| finding.kind <= FindingKind::Diverted)
     }
 
-    /// Returns the verdict that most needs attention.
-    pub(super) fn worst_verdict(&self) -> &'static str {
+    /// Returns the verdict that most needs attention, unless there were no records.
+    pub(super) fn worst_verdict(&self) -> Option<&'static str> {
         let has = |label: &&str| self.verdicts.contains_key(label);
         let over = ["refused", "diverted", "observed"].into_iter().find(has);
         let within = ["offloaded", "forwarded"].into_iter().find(has);
         over.or(self.is_incomplete.then_some("incomplete"))
             .or(within)
             .or((self.unevaluated_batches > 0).then_some("not checked"))
-            .unwrap_or("empty")
     }
 
     /// Returns the size of the largest record, if any was measured.
     pub(super) fn largest_record(&self) -> Option<Size> {
         let (_, sketch) = self.sizes().find(|(gate, _)| *gate == Gate::Record)?;
-        let bytes = sketch.largest();
-        let is_exact = !self.is_incomplete
+        // A record is larger than its value.
+        let bytes = sketch.largest().max(self.offloaded_max_bytes.unwrap_or(0));
+        let is_exact = bytes == sketch.largest()
+            && !self.is_incomplete
             && self.skipped_max_bytes <= bytes as f64
             && self.unmeasured_batches == 0
             && self.unevaluated_batches == 0;
@@ -392,7 +398,7 @@ impl TopicTally {
             unmeasured: Unmeasured {
                 record: self.skipped_max_bytes,
                 uncompressed: self.skipped_max_bytes,
-                is_offloaded: self.has_tickets,
+                is_offloaded: self.offloaded_max_bytes.is_some(),
                 ..Unmeasured::default()
             },
             ..MeasuredTopic::default()
@@ -537,16 +543,16 @@ mod tests {
     #[test]
     fn a_topic_that_was_not_read_to_its_end_is_neither_empty_nor_forwarded() {
         let mut tally = TopicTally::new(1, 1);
-        assert_eq!(tally.worst_verdict(), "empty");
+        assert_eq!(tally.worst_verdict(), None);
         tally.is_incomplete = true;
         tally.sketch(Gate::Record, 500);
         tally.verdicts.insert("forwarded", 1);
         assert_eq!(
             (tally.worst_verdict(), tally.largest_record()),
-            ("incomplete", Some(Size::AtLeast(500)))
+            (Some("incomplete"), Some(Size::AtLeast(500)))
         );
         tally.verdicts.insert("refused", 1);
-        assert_eq!(tally.worst_verdict(), "refused");
+        assert_eq!(tally.worst_verdict(), Some("refused"));
     }
 
     #[test]

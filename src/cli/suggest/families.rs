@@ -1,13 +1,17 @@
-//! Finds the retry and dead-letter topics, for which no rule is suggested.
+//! Finds the retry and dead-letter topics, for which a family is suggested instead of a rule.
 //!
 //! A member's own rule would refuse the dead letter of a record that its main topic already holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sizegate_config::families::{Families, infer_family};
+use serde_json::json;
+use sizegate_config::HEADROOM_BYTES;
+use sizegate_config::families::{Families, MemberKind, infer_family};
+use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES};
+use sizegate_protocol::vocabulary::DEFAULT_MAX_REQUEST_SIZE;
 
 use super::exposition::{Histogram, MeasuredTopic};
-use super::limits::{Proposal, TopicLimits, WithheldReason};
+use super::limits::{BROKER_DEFAULT_BYTES, Proposal, TopicLimits, WithheldReason};
 
 /// The main topics of each family member.
 pub(crate) struct Memberships {
@@ -49,8 +53,86 @@ impl Memberships {
         self.mains.keys()
     }
 
+    /// Returns whether a topic receives failed records. A dead-letter topic may serve a connector, and have no main topic.
+    pub(super) fn is_member(&self, topic: &str) -> bool {
+        self.mains.contains_key(topic) || infer_family(topic, &|_| true).is_some()
+    }
+
     pub(super) fn mains_of(&self, topic: &str) -> impl Iterator<Item = &String> {
         self.mains.get(topic).into_iter().flatten()
+    }
+}
+
+/// The families to suggest.
+#[derive(Default)]
+pub(super) struct Declared {
+    /// The members and the record limit of each main topic.
+    families: BTreeMap<String, (Vec<String>, u64)>,
+    /// Whether Kafka's default stands in for the limit of a member.
+    is_assumed: bool,
+}
+
+impl Declared {
+    /// Adds a member, unless it would lower the limit of its main topic, whose records have up to `record_bytes`.
+    pub(super) fn add(
+        &mut self,
+        main: &str,
+        member: &str,
+        record_bytes: u64,
+        limit_of: &dyn Fn(&str) -> Option<u64>,
+    ) -> bool {
+        let sent_bytes = record_bytes
+            .saturating_add(BATCH_HEADER_BYTES as u64)
+            .min(limit_of(main).unwrap_or(u64::MAX));
+        let fits = sent_bytes.saturating_add(HEADROOM_BYTES)
+            <= limit_of(member).unwrap_or(BROKER_DEFAULT_BYTES);
+        if fits {
+            self.is_assumed |= limit_of(member).is_none();
+            let (members, _) = self
+                .families
+                .entry(main.to_owned())
+                .or_insert((Vec::new(), record_bytes));
+            members.push(member.to_owned());
+        }
+        fits
+    }
+
+    /// Returns the `families` section, or nothing if there is no family.
+    pub(super) fn yaml(&self) -> String {
+        let entries = self.families.iter().map(|(main, (members, record_bytes))| {
+            let is_retry = |name: &&String| {
+                infer_family(name, &|_| true).is_some_and(|it| it.kind == MemberKind::Retry)
+            };
+            let (retry, dead_letter): (Vec<_>, Vec<_>) = members.iter().partition(is_retry);
+            let lists = [("retry", retry), ("dead_letter", dead_letter)]
+                .into_iter()
+                .filter(|(_, names)| !names.is_empty());
+            let lists =
+                String::from_iter(lists.map(|(key, names)| format!(", {key}: {}", json!(names))));
+            let written_bytes = record_bytes
+                .saturating_add(HEADROOM_BYTES)
+                .saturating_add(ESTIMATE_OVERHEAD_BYTES);
+            let (writer, comment) = if written_bytes > DEFAULT_MAX_REQUEST_SIZE {
+                (
+                    ", writer_max_request_size: none",
+                    format!("   # their producer needs max.request.size={written_bytes}"),
+                )
+            } else {
+                ("", String::new())
+            };
+            format!("    - {{main: {}{lists}{writer}}}{comment}\n", json!(main))
+        });
+        let comment = if self.is_assumed {
+            "   # assumes at least Kafka's default limits, which check --cluster verifies"
+        } else {
+            ""
+        };
+        let entries = String::from_iter(entries);
+        if entries.is_empty() {
+            entries
+        } else {
+            format!("families:{comment}\n  members:\n{entries}")
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use sizegate_protocol::vocabulary::BATCHING_BYTES;
 use super::exposition::{Histogram, MeasuredTopic};
 
 /// The broker's default `message.max.bytes`. It is a histogram bound, but not a power of two.
-const BROKER_DEFAULT_BYTES: u64 = 1_048_588;
+pub(super) const BROKER_DEFAULT_BYTES: u64 = 1_048_588;
 /// The lowest record limit to suggest: Java's default `batch.size`. Smaller records are batched with others, so a lower
 /// limit protects nothing.
 const MIN_RECORD_BYTES: u64 = 16_384;
@@ -157,13 +157,11 @@ pub(super) fn suggest(measured: &MeasuredTopic, target: &Target) -> TopicLimits 
     limits
 }
 
-/// The lowest limits that a topic's traffic needs, in bytes. Zero means that nothing is known, or that the topic's own batch
-/// limit is enough.
+/// The lowest limits that a topic's traffic needs, in bytes. Zero means that nothing is known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Needs {
     pub record: u64,
     pub uncompressed: u64,
-    pub batch: u64,
 }
 
 impl Needs {
@@ -184,18 +182,9 @@ impl Needs {
             }
             Proposal::Leave { .. } | Proposal::Withheld { .. } => None,
         };
-        let batch = match limits.batch {
-            Proposal::Leave {
-                all_within: Some(..=MAX_LIMIT_BYTES),
-                ..
-            }
-            | Proposal::TooFew { .. } => 0,
-            proposal => need(proposal, unmeasured.batch, BATCHING_BYTES)?,
-        };
         (!unmeasured.is_offloaded).then_some(Self {
             record: need(limits.record, unmeasured.record, MIN_RECORD_BYTES)?,
             uncompressed: need(limits.uncompressed, unmeasured.uncompressed, BATCHING_BYTES)?,
-            batch,
         })
     }
 }

@@ -14,12 +14,27 @@ use sizegate_protocol::text::{counted, first_chars};
 use sizegate_protocol::vocabulary::free_rule_names;
 
 use super::exposition::MeasuredTopic;
-use super::families::Memberships;
+use super::families::{Declared, Memberships};
 use super::limits::{Needs, Target};
 use super::render::one_line;
 
 /// The length of a rule's name that leaves room for a number.
 const MAX_STEM_CHARS: usize = 90;
+
+/// The endings of the topics that Kafka Streams and error handlers create, and may not have written to yet.
+const IDLE_ENDINGS: [&str; 6] = ["-changelog", "-repartition", "-dlt", "-dlq", ".DLT", ".dlq"];
+
+/// The topics among which the patterns are matched.
+pub(super) struct Surveyed<'a> {
+    pub measured: &'a BTreeMap<String, MeasuredTopic>,
+    /// The names of all topics of the cluster, if they are known.
+    pub listed: Option<&'a [String]>,
+    /// Returns the batch limit that the broker applies to a topic, if it is known.
+    pub limit_of: &'a dyn Fn(&str) -> Option<u64>,
+    pub families: &'a Memberships,
+    /// The topics that have a rule of their own, which is named after them.
+    pub with_own_rule: BTreeSet<String>,
+}
 
 /// The reason why a topic gets no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +43,7 @@ enum Exemption {
     Member,
     Offloaded,
     Unbounded,
+    Unlisted,
 }
 
 impl Exemption {
@@ -35,10 +51,13 @@ impl Exemption {
         match self {
             Self::Internal => "Internal topics, whose producers cannot skip a refused record",
             Self::Member => {
-                "Retry and dead-letter topics, where a limit could block a consumer (docs/families.md)"
+                "Retry and dead-letter topics without a main topic in their rule, or too small for its records (docs/families.md)"
             }
             Self::Offloaded => {
                 "Topics whose values are offloaded, so tickets were measured instead of what producers send"
+            }
+            Self::Unlisted => {
+                "Internal and dead-letter topics that the metrics omit, because they have had no traffic"
             }
             Self::Unbounded => {
                 "Topics with sizes that were not measured, or that are too large for a useful limit"
@@ -47,39 +66,108 @@ impl Exemption {
     }
 }
 
-/// Returns the entries of `rules` for these patterns, as YAML. `taken` has the names of the earlier rules.
+/// Returns the entries of `rules` for these patterns and then the `families` of their topics, as YAML.
+/// A topic counts only for its first rule.
 pub(super) fn rules(
     patterns: &[&TopicPattern],
-    topics: &BTreeMap<String, MeasuredTopic>,
-    families: &Memberships,
+    surveyed: &Surveyed<'_>,
     target: &Target,
-    mut taken: BTreeSet<String>,
 ) -> String {
-    let names = BTreeSet::from_iter(topics.keys().chain(families.members()));
-    let needs = |name: &str| match topics.get(name) {
+    let Surveyed {
+        measured,
+        listed,
+        limit_of,
+        families,
+        with_own_rule,
+    } = surveyed;
+    let mut names = BTreeSet::from_iter(
+        measured
+            .keys()
+            .chain(families.members())
+            .chain(listed.unwrap_or_default()),
+    );
+    names.retain(|name| !with_own_rule.contains(*name));
+    let needs = |name: &str| match measured.get(name) {
         _ if internal_topic_owner(name, false).is_some() => Err(Exemption::Internal),
-        _ if families.mains_of(name).next().is_some() => Err(Exemption::Member),
+        _ if families.is_member(name) => Err(Exemption::Member),
         Some(measured) if measured.unmeasured.is_offloaded => Err(Exemption::Offloaded),
-        measured => measured
-            .and_then(|it| Needs::of(it, target))
-            .ok_or(Exemption::Unbounded),
+        Some(measured) => Needs::of(measured, target).ok_or(Exemption::Unbounded),
+        None => Ok(Needs::default()),
     };
     let (mut exempt, mut limiting) = (BTreeMap::<_, BTreeSet<_>>::new(), String::new());
-    for pattern in patterns {
-        let (matcher, mut limited) = (pattern.compile(), Vec::new());
-        for name in names.iter().filter(|name| matcher.matches(name)) {
+    let (mut taken, mut declared) = (with_own_rule.clone(), Declared::default());
+    for (pattern, matches) in narrower_first(patterns, &names) {
+        let mut limited = Vec::new();
+        for name in matches.into_iter().filter(|name| names.contains(name)) {
             match needs(name) {
                 Ok(needs) => limited.push((name.as_str(), needs)),
-                Err(reason) => _ = exempt.entry(reason).or_default().insert(name.as_str()),
+                Err(reason) => _ = exempt.entry(reason).or_default().insert(name.clone()),
             }
         }
-        limiting += &limiting_rule(pattern, &limited, &mut taken);
+        if let Some(rule) = limiting_rule(pattern, &limited, &mut taken) {
+            limiting += &rule;
+            let record_bytes = limited
+                .iter()
+                .map(|(_, needs)| needs.record)
+                .max()
+                .unwrap_or(0);
+            let (matcher, limited) = (
+                pattern.compile(),
+                BTreeSet::from_iter(limited.iter().map(|(name, _)| *name)),
+            );
+            // A member inherits the rule that it shares with its main topic, and is then exempt from the limits.
+            exempt
+                .entry(Exemption::Member)
+                .or_default()
+                .retain(|member| {
+                    let mains = Vec::from_iter(families.mains_of(member));
+                    let is_shared = names.contains(member) && matcher.matches(member);
+                    let [main] = *mains else { return true };
+                    !(is_shared
+                        && limited.contains(&**main)
+                        && declared.add(main, member, record_bytes, limit_of))
+                });
+            names.retain(|name| !matcher.matches(name));
+        } else {
+            let why = "none of its topics that may have a limit, and that no earlier rule has, has a measured record";
+            let _ = writeln!(
+                limiting,
+                "  # {}: no suggestion: {why}",
+                one_line(&pattern.text())
+            );
+        }
+        if let (TopicPattern::Glob(glob), None) = (pattern, listed)
+            && glob.ends_with('*')
+        {
+            let globs = IDLE_ENDINGS.map(|ending| format!("{glob}{ending}"));
+            exempt.entry(Exemption::Unlisted).or_default().extend(globs);
+        }
     }
-    observing_rule(&exempt, &mut taken) + &limiting
+    exempt.retain(|_, topics| !topics.is_empty());
+    observing_rule(&exempt, &mut taken) + &limiting + &declared.yaml()
+}
+
+/// Returns the patterns with their matches. Each precedes the first that matches more, and all of its topics.
+fn narrower_first<'a>(
+    patterns: &[&'a TopicPattern],
+    names: &BTreeSet<&'a String>,
+) -> Vec<(&'a TopicPattern, BTreeSet<&'a String>)> {
+    let mut ordered: Vec<(&TopicPattern, BTreeSet<&String>)> = Vec::new();
+    for pattern in patterns {
+        let (matcher, text) = (pattern.compile(), pattern.text());
+        let matches =
+            BTreeSet::from_iter(names.iter().copied().filter(|name| matcher.matches(name)));
+        // If two patterns have the same topics today, `*` still covers `ml.*`.
+        let wider = ordered.iter().position(|(other, theirs)| {
+            matches.is_subset(theirs) && (matches.len() < theirs.len() || other.matches(&text))
+        });
+        ordered.insert(wider.unwrap_or(ordered.len()), (pattern, matches));
+    }
+    ordered
 }
 
 fn observing_rule(
-    exempt: &BTreeMap<Exemption, BTreeSet<&str>>,
+    exempt: &BTreeMap<Exemption, BTreeSet<String>>,
     taken: &mut BTreeSet<String>,
 ) -> String {
     if exempt.is_empty() {
@@ -94,7 +182,7 @@ fn observing_rule(
         out.extend(
             topics
                 .iter()
-                .map(|topic| format!("      - {}\n", Value::from(*topic))),
+                .map(|topic| format!("      - {}\n", Value::from(topic.as_str()))),
         );
     }
     out
@@ -104,7 +192,7 @@ fn limiting_rule(
     pattern: &TopicPattern,
     topics: &[(&str, Needs)],
     taken: &mut BTreeSet<String>,
-) -> String {
+) -> Option<String> {
     let text = pattern.text();
     let entry = |key: &str, need: fn(&Needs) -> u64| {
         // The first of several equal topics is named.
@@ -116,21 +204,16 @@ fn limiting_rule(
             one_line(topic)
         ))
     };
-    let Some(record) = entry("record_bytes", |needs| needs.record) else {
-        return format!(
-            "  # {}: no suggestion: none of its topics that may have a limit has a measured record\n",
-            one_line(&text)
-        );
-    };
-    format!(
-        "  - name: {}\n    topics: [{}]   # {}\n    limits:\n{record}{}{}",
+    let record = entry("record_bytes", |needs| needs.record)?;
+    // A limit on the wire would apply to all of the team's topics, each of which has one at the broker.
+    Some(format!(
+        "  - name: {}\n    topics: [{}]   # {}, {} measured\n    limits:\n{record}{}      batch_bytes: inherit\n",
         free_name(&text, taken),
         Value::from(text.as_str()),
         counted(topics.len() as u64, "topic"),
+        topics.iter().filter(|(_, needs)| needs.record > 0).count(),
         entry("uncompressed_bytes", |needs| needs.uncompressed).unwrap_or_default(),
-        entry("batch_bytes", |needs| needs.batch)
-            .unwrap_or_else(|| "      batch_bytes: inherit\n".to_owned()),
-    )
+    ))
 }
 
 /// Derives a valid and unused rule name from the words of a text, and returns it in quotes.

@@ -51,6 +51,14 @@ pub(super) fn yaml(
             ),
         );
     }
+    if !pattern_rules.is_empty() {
+        line(
+            &mut out,
+            format_args!(
+                "# Keep your rules that offload or divert before these, because only a topic's first rule applies."
+            ),
+        );
+    }
     if has_other {
         line(
             &mut out,
@@ -290,7 +298,7 @@ pub(super) fn to_json(
 
 impl TopicLimits {
     /// Returns whether there is at least one limit to set.
-    fn has_limit(&self) -> bool {
+    pub(super) fn has_limit(&self) -> bool {
         [&self.record, &self.uncompressed, &self.batch]
             .iter()
             .any(|finding| matches!(finding, Proposal::Limit(_)))

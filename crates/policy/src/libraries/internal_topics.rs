@@ -62,7 +62,8 @@ pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTop
         || name.ends_with(".heartbeats")
         || name.ends_with(".checkpoints.internal")
         || name.starts_with("mm2-") && name.ends_with(".internal");
-    if mirrors {
+    // Strimzi's names for the topics of MirrorMaker's workers are like `mirrormaker2-cluster-configs`.
+    if mirrors || is_worker_topic(name, "mirrormaker2") {
         return Some(InternalTopicOwner::MirrorMaker);
     }
     if Framework::is_schema_history(name) {
@@ -71,12 +72,12 @@ pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTop
     if name == "_schemas" || name.starts_with("_schemas_") || name.starts_with("_schemas-") {
         return Some(InternalTopicOwner::Registry);
     }
-    is_connect_topic(name).then_some(InternalTopicOwner::Connect)
+    is_worker_topic(name, "connect").then_some(InternalTopicOwner::Connect)
 }
 
 /// Recognises names such as `connect-configs`, `my-connect-offsets`, `connect-cluster-status` and `connect_statuses`:
-/// the last part names the content, and an earlier part is `connect`.
-fn is_connect_topic(name: &str) -> bool {
+/// the last part names the content, and an earlier part the program.
+fn is_worker_topic(name: &str, program: &str) -> bool {
     let parts: Vec<&str> = name.split(['-', '_', '.']).collect();
     let Some((last, before)) = parts.split_last() else {
         return false;
@@ -84,7 +85,7 @@ fn is_connect_topic(name: &str) -> bool {
     let contents = [
         "configs", "config", "offsets", "offset", "status", "statuses",
     ];
-    contents.contains(last) && before.contains(&"connect")
+    contents.contains(last) && before.contains(&program)
 }
 
 #[cfg(test)]
@@ -123,6 +124,11 @@ mod tests {
                 "my_connect_statuses",
                 false,
                 Some(InternalTopicOwner::Connect),
+            ),
+            (
+                "mirrormaker2-cluster-offsets",
+                false,
+                Some(InternalTopicOwner::MirrorMaker),
             ),
             ("connected-status", false, None),
             ("connect", false, None),

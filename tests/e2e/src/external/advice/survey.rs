@@ -1,5 +1,7 @@
 //! Tests `scan` and `suggest` with patterns, and `check --cluster` for a policy of several teams.
 
+mod companies;
+
 use serde_json::{Value, json};
 use sizegate_test_support::command::{self, CommandOutput};
 use sizegate_test_support::{
@@ -68,7 +70,15 @@ fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
             assert_eq!(rules.as_array().unwrap().len(), 2, "{rules}");
             assert_eq!(
                 (&rules[0]["action"], &rules[0]["topics"]),
-                (&json!("observe"), &json!([changelog.name, member.name]))
+                (&json!("observe"), &json!([changelog.name]))
+            );
+            let family = format!(
+                "{{main: {:?}, dead_letter: [{:?}]}}",
+                busy.name, member.name
+            );
+            assert!(
+                output.out.contains(&family) && output.out.contains("# 3 topics, 2 measured"),
+                "{output:?}"
             );
             assert_eq!(
                 (&rules[1]["topics"], &rules[1]["limits"]["record_bytes"]),
@@ -141,6 +151,66 @@ fn a_survey_has_one_row_per_topic_and_details_only_for_those_over_a_limit() {
         json["incomplete"][0].as_str().unwrap().contains(&absent),
         "{json}"
     );
+}
+
+#[test]
+fn a_survey_without_a_result_names_the_likely_cause() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let (prefix, [topic]) = team(kafka, ["old"]);
+    let old = batch([Record::filled(9)]).base_timestamp(1_000).build();
+    kafka.create_topic(&format!("{prefix}unused"), 1, 1, &[]);
+    assert_eq!(
+        Connection::open(kafka.bootstrap()).produce(9, -1, &[Part::new(&topic, old)])[0].code,
+        0
+    );
+    let scanned = run(kafka, &["scan", &format!("{prefix}*"), "--last", "24h"], "");
+    assert!(
+        scanned.out.contains("none in this period") && !scanned.out.contains("empty"),
+        "{scanned:?}"
+    );
+    for (pattern, code, cure) in [
+        (r"uploads\..*", 64, r"needs slashes: `/uploads\..*/`"),
+        (".*", 2, "needs slashes: `/.*/`"),
+        (r"/^uploads\./", 2, "must match the whole name"),
+    ] {
+        let failed = run(kafka, &["scan", pattern], "");
+        assert!(
+            failed.code == code && failed.err.contains(cure),
+            "{failed:?}"
+        );
+    }
+    let idle = Sizegate::start(kafka, "");
+    let failed = command::sizegate_without_config(&[
+        "suggest",
+        "--from",
+        &format!("http://{}", idle.admin()),
+    ]);
+    assert!(
+        failed.code == 2 && failed.err.contains("admin.peers"),
+        "{failed:?}"
+    );
+}
+
+#[test]
+fn a_ticket_counts_with_its_values_size() {
+    let (kafka, folder) = (
+        Kafka::shared(LATEST_KAFKA),
+        crate::external::claim::offload::Folder::new(),
+    );
+    let (prefix, [topic]) = team(kafka, ["scans"]);
+    assert_eq!(
+        send(&folder.start(kafka, "").bootstrap(), &topic, &[5_000_000]),
+        0
+    );
+    for (maximum, code, verdict) in [("5000000", 0, "forwarded"), ("4999999", 1, "refused")] {
+        let yaml = folder.yaml(&format!(", max_bytes: {maximum}"));
+        let scanned = run(kafka, &["scan", &format!("{prefix}*")], &yaml);
+        let row = Vec::from_iter(scanned.out.lines().nth(1).unwrap().split_whitespace()).join(" ");
+        assert_eq!(
+            (scanned.code, row),
+            (code, format!("{} at least 5,000,000 {verdict}", topic.name))
+        );
+    }
 }
 
 #[test]

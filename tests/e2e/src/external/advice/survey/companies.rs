@@ -1,0 +1,129 @@
+//! Surveys generated companies, and enforces the printed rules without editing them.
+
+use std::collections::BTreeSet;
+
+use sizegate_test_support::random::Random;
+use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, Topic};
+
+use super::{rules, run, send};
+use crate::external::claim::offload::Folder;
+
+const RAISED: &[(&str, &str)] = &[("max.message.bytes", "9000000")];
+/// The topics whose producers cannot skip a record, and which have none when they are surveyed.
+const UNLIMITED: [&str; 4] = [
+    "app-changelog",
+    "ocp.dlq",
+    "dead.letter.queue",
+    "mirrormaker2-cluster-offsets",
+];
+
+/// Returns the findings of `check --cluster`, each with one of its topics.
+fn findings(kafka: &Kafka, yaml: &str) -> BTreeSet<String> {
+    let checked = run(kafka, &["check", "--cluster", "--output", "json"], yaml).json();
+    let findings = checked["findings"]
+        .as_array()
+        .unwrap_or_else(|| panic!("{checked}\n{yaml}"))
+        .iter();
+    let by_topic = findings.flat_map(|finding| {
+        let topics = finding["topics"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(ToString::to_string);
+        topics
+            .chain([String::new()])
+            .map(|topic| format!("{} {} {topic}", finding["severity"], finding["rule"]))
+    });
+    by_topic.collect()
+}
+
+#[test]
+fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
+    let seed = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
+    let (kafka, folder, random) = (
+        &Kafka::start(LATEST_KAFKA, KafkaOptions::default()),
+        Folder::new(),
+        &mut Random(seed),
+    );
+    let create = |name: String, configs| kafka.create_topic(&name, 1, 1, configs);
+    let (mut traffic, mut unlimited): (Vec<(Topic, usize)>, _) = (Vec::new(), Vec::new());
+    for team in ["ml", "shop", "pay", "misc"] {
+        for number in 0..4 {
+            let bytes = random.choose(&[300, 20_000, 150_000]);
+            traffic.push((create(format!("{team}.t{number}"), &[]), bytes));
+            if number == 0 || random.one_in(3) {
+                let ending = random.choose(&["-dlt", "-retry", ".DLT"]);
+                unlimited.push(create(format!("{team}.t{number}{ending}"), &[]));
+            }
+        }
+        unlimited.extend(UNLIMITED.map(|name| create(format!("{team}.{name}"), &[])));
+    }
+    traffic.push((create("ml.blob".to_owned(), RAISED), 6_000_000));
+    traffic.push((create("pay.exports".to_owned(), RAISED), 1_500_000));
+    traffic.push((create("shop.scans".to_owned(), &[]), 3_000_000));
+    traffic.push((create("shop.logs".to_owned(), &[]), 600_000));
+    create("shop.logs.oversized".to_owned(), &[]);
+    let store = folder.yaml("").split_once("rules:").unwrap().0.to_owned();
+    let kept = store
+        + "rules:\n  - {name: scans, topics: [shop.scans], action: offload}\n  \
+           - {name: logs, topics: [shop.logs], action: divert, limits: {record_bytes: 64KiB}}\n";
+    let observing = Sizegate::start(kafka, &kept);
+    for (topic, bytes) in &traffic {
+        assert_eq!(
+            send(&observing.bootstrap(), topic, &[*bytes]),
+            0,
+            "{}",
+            topic.name
+        );
+    }
+    let before = findings(kafka, &kept);
+
+    for patterns in [
+        &["*", "ml.*", "ml.blo?", "shop.*", "pay.*"][..],
+        &["ml.*", "pay.*", "*.t1", "*"],
+    ] {
+        let scanned = run(kafka, &[&["scan"], patterns].concat(), &kept);
+        assert!(
+            scanned.code == 0
+                && scanned
+                    .out
+                    .contains("Keep your rules that offload or divert before these"),
+            "{scanned:?}"
+        );
+        let suggested = rules(&scanned.out);
+        let last = suggested.as_array().unwrap().last().unwrap();
+        assert_eq!(
+            (&last["topics"][0], &last["limits"]["batch_bytes"]),
+            (&"*".into(), &"inherit".into())
+        );
+        // No outlier of a team sizes the default.
+        assert!(
+            last["limits"]["record_bytes"]
+                .as_str()
+                .unwrap()
+                .ends_with("KiB"),
+            "{last}"
+        );
+
+        let (_, printed) = scanned.out.split_once("\nrules:\n").unwrap();
+        assert!(printed.contains("\nfamilies:"), "{printed}");
+        let enforced = format!("{kept}{printed}");
+        let added = Vec::from_iter(findings(kafka, &enforced).difference(&before).cloned());
+        assert!(added.is_empty(), "seed {seed}: {added:#?}\n{enforced}");
+        let (enforcing, objects) = (Sizegate::start(kafka, &enforced), folder.objects().len());
+        let others = unlimited.iter().map(|topic| (topic, 900_000));
+        for (topic, bytes) in traffic
+            .iter()
+            .map(|(topic, bytes)| (topic, *bytes + objects))
+            .chain(others)
+        {
+            assert_eq!(
+                send(&enforcing.bootstrap(), topic, &[bytes]),
+                0,
+                "{}\n{enforced}",
+                topic.name
+            );
+        }
+        assert_eq!(folder.objects().len(), objects + 1);
+    }
+}
