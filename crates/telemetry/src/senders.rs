@@ -27,6 +27,8 @@ pub struct Sender {
     pub principal: Option<String>,
     /// The client library, `name/version`.
     pub software: String,
+    /// The client's address.
+    pub address: String,
     /// The size of the record as it was sent, before compression.
     pub size_bytes: u64,
     /// Whether `size_bytes` is a lower bound.
@@ -42,9 +44,9 @@ impl Sender {
     fn application(&self) -> (Option<&str>, &str) {
         let id = self.client_id.as_str();
         let has_digit = |part: &str| part.contains(|c: char| c.is_ascii_digit());
-        let stem = id.match_indices('-').find_map(|(at, _)| {
+        let stem = id.match_indices(['-', '_']).find_map(|(at, _)| {
             let (stem, rest) = id.split_at_checked(at)?;
-            rest.split('-')
+            rest.split(['-', '_'])
                 .nth(1)
                 .is_some_and(has_digit)
                 .then_some(stem)
@@ -62,7 +64,7 @@ impl Sender {
 pub(crate) struct Senders(Mutex<Vec<Sender>>);
 
 impl Senders {
-    /// Lists a sender, unless its application or five others have sent larger records. Takes a lock.
+    /// Lists a sender. If the list is full, an application loses a second place before any loses its only one. Takes a lock.
     pub(crate) fn add(&self, mut sender: Sender) {
         let names = [&mut sender.client_id, &mut sender.software];
         for name in names.into_iter().chain(&mut sender.principal) {
@@ -70,17 +72,21 @@ impl Senders {
         }
         let mut senders = self.0.lock();
         senders.retain(|known| !known.is_expired(sender.at));
-        let application = sender.application();
-        match senders
-            .iter_mut()
-            .find(|known| known.application() == application)
-        {
+        match senders.iter_mut().find(|known| {
+            (&known.principal, &known.client_id) == (&sender.principal, &sender.client_id)
+        }) {
             Some(known) if known.size_bytes > sender.size_bytes => return,
             Some(known) => *known = sender,
             None => senders.push(sender),
         }
         senders.sort_by_key(|known| Reverse(known.size_bytes));
-        senders.truncate(MAX_SENDERS);
+        if senders.len() > MAX_SENDERS {
+            let applications = Vec::from_iter(senders.iter().map(Sender::application));
+            let mut places = applications.iter().enumerate();
+            let repeated = places
+                .rposition(|(at, it)| applications.iter().take(at).any(|larger| larger == it));
+            senders.remove(repeated.unwrap_or(MAX_SENDERS));
+        }
     }
 
     pub(crate) fn list(&self, now: SystemTime) -> Vec<Sender> {
@@ -101,6 +107,7 @@ mod tests {
             client_id: client_id.to_owned(),
             principal: None,
             software: String::new(),
+            address: String::new(),
             size_bytes,
             at_least: false,
             at: START,
@@ -131,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_that_are_equal_before_the_first_suffix_with_a_digit_share_a_place() {
+    fn ids_that_are_equal_before_the_first_suffix_with_a_digit_give_way_only_in_a_full_list() {
         for (first, second, is_shared) in [
             ("checkout-7d9f-x2kqp", "checkout-55c1-bqzzt", true),
             ("checkout", "checkout-1", true),
@@ -139,13 +146,21 @@ mod tests {
             ("s3-sink-0", "s3-source-0", false),
             ("checkout-api", "checkout-web", false),
             ("app1", "app2", false),
+            ("capture_1", "capture_2", true),
             ("заказы-1", "заказы-2", true),
         ] {
             let senders = Senders::default();
-            senders.add(sender(first, 1));
-            senders.add(sender(second, 2));
-            let expected = [second, first];
-            assert_eq!(ids(&senders, START), expected[..2 - usize::from(is_shared)]);
+            for (id, bytes) in [(first, 8), (second, 9), ("x", 3), ("y", 2), ("z", 1)] {
+                senders.add(sender(id, bytes));
+            }
+            assert_eq!(ids(&senders, START), [second, first, "x", "y", "z"]);
+            senders.add(sender("new", 4));
+            let expected = if is_shared {
+                [second, "new", "x", "y", "z"]
+            } else {
+                [second, first, "new", "x", "y"]
+            };
+            assert_eq!(ids(&senders, START), expected);
         }
     }
 

@@ -11,6 +11,7 @@ import { clock, number } from "./words.js";
  * @property {string} client_id
  * @property {string | null} principal
  * @property {string} software
+ * @property {string | null} address
  * @property {number} size_bytes
  * @property {boolean} at_least
  * @property {string} at
@@ -27,6 +28,7 @@ const row = (sender) => ({
     [el("span", { class: "name" }, clientLink(sender.client_id)), whose(sender)],
     sender.principal === null ? el("span", { class: "quiet" }, "none") : el("bdi", {}, sender.principal),
     sender.software ? el("bdi", {}, sender.software) : el("span", { class: "quiet" }, "unknown"),
+    sender.address ?? el("span", { class: "quiet" }, "unknown"),
     `${sender.at_least ? "at least " : ""}${number(sender.size_bytes)}`,
     el("time", { datetime: sender.at }, clock(sender.at)),
   ],
@@ -40,6 +42,6 @@ const row = (sender) => ({
 export const sendersSection = (senders) => el("section", { "aria-labelledby": "h-senders" },
   el("h2", { id: "h-senders" }, "Senders of large records"),
   senders.length
-    ? table("Senders of large records", ["Client ID", "Principal", "Client library", { label: "Largest record (bytes)", kind: "num" }, { label: "Sent at", kind: "num" }], senders.map(row))
+    ? table("Senders of large records", ["Client ID", "Principal", "Client library", "Address", { label: "Largest record (bytes)", kind: "num" }, { label: "Sent at", kind: "num" }], senders.map(row))
     : el("p", { class: "empty" }, "No record of 16 KiB or more was seen in the last 24 hours."),
   el("p", { class: "quiet block" }, "Each replica lists up to five clients from the last 24 hours. Sampling misses some senders, because sizegate does not open every batch."));

@@ -222,6 +222,7 @@ const SENDERS: Rows = concatenated(
         ("client_id", Text),
         ("principal", OPTIONAL_TEXT),
         ("software", Text),
+        ("address", OPTIONAL_TEXT),
         ("size_bytes", Count),
         ("at_least", Flag),
         ("at", Text),

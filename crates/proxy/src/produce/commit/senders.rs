@@ -29,6 +29,7 @@ pub(super) fn note_record(metrics: &TopicMetrics, size: Size, client: &ClientInf
             client_id: client.client_id_text().to_owned(),
             principal: client.principal.as_deref().map(str::to_owned),
             software: client.software_text(),
+            address: client.address.to_string(),
             size_bytes: size.bytes(),
             at_least: matches!(size, Size::AtLeast(_)),
             at: SystemTime::now(),

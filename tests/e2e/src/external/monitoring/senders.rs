@@ -61,6 +61,7 @@ fn the_size_is_the_records_as_sent_whatever_happens_to_it() {
         );
         let mut expected = vec![
             json!(["shop-7d9f-x2kqp", 900_000, false]),
+            json!(["shop-55c1-bqzzt", 800_000, false]),
             json!(["mixed", 300_000, false]),
             json!(["least", 16_384, false]),
         ];
@@ -68,7 +69,7 @@ fn the_size_is_the_records_as_sent_whatever_happens_to_it() {
         // Only a sample opens a compressed batch that no limit applies to.
         if topic.name == plain.name {
             found.retain(|row| row[0] != "mixed");
-            expected.remove(1);
+            expected.remove(2);
         }
         assert_eq!(found, expected, "{}", topic.name);
     }
