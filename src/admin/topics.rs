@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use serde::Serialize;
-use sizegate_policy::{Limit, TopicPolicy};
+use sizegate_policy::Limit;
 use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
 use sizegate_telemetry::{BatchCounts, GateCounts, LastSizes};
 
@@ -135,15 +135,15 @@ pub struct LimitView {
 }
 
 impl LimitView {
-    /// Describes one of the limits of `policy`.
-    pub fn new(limit: &Limit, policy: &TopicPolicy) -> Self {
+    /// Describes a limit.
+    pub fn new(limit: &Limit, is_offloaded_above: bool) -> Self {
         Self {
             gate: limit.gate,
             limit_bytes: limit.value,
             source: limit.source,
             name: limit.name.as_deref().map(str::to_owned),
             is_per_record: limit.is_batch_limit_per_record(),
-            is_offloaded_above: policy.offloads_above(limit.gate),
+            is_offloaded_above,
         }
     }
 }

@@ -15,6 +15,8 @@ pub struct Outliving {
     pub topic: Arc<str>,
     /// The largest record whose dead letter it stores unchanged; `None` if it would hold the tickets themselves.
     pub room_bytes: Option<u64>,
+    /// Whether it is compacted or has no time limit, so that no retention of the objects is enough.
+    pub is_forever: bool,
 }
 
 /// The known sizes and properties of a batch.

@@ -118,6 +118,9 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             let start = if is_reproduced || is_superseded {
                 diagnosis.headline() + "\nWith the current settings:\n"
             } else {
+                if !args.offline {
+                    diagnosis.withdraw_changes();
+                }
                 diagnosis.text()
                     + "\nKeep any limit that has been raised since. With the current settings:\n"
             };

@@ -1,5 +1,7 @@
 //! Tests what a platform team sees of a policy without a cluster: `check --against`, shared rules and the reference's CI script.
 
+mod generated;
+
 use std::fs;
 
 use serde_json::{Value, json};
@@ -31,7 +33,11 @@ fn topics_with_equal_changes_form_a_group_and_the_stricter_groups_come_first() {
     let new = "rules: [{name: a, topics: [a1, a2, 'a.*', '/y.+/'], limits: {record_bytes: 999}}]";
     let groups = json!([
         {"topics": ["a.*", "a1", "a2"], "changes": {"record_bytes": {"old": 1000, "new": 999}}, "is_stricter": true},
+        {"topics": ["yx"], "changes": {"rule": {"old": null, "new": "a"}, "record_bytes": {"old": 921_600, "new": 999}},
+         "is_stricter": true, "is_example": true},
         {"topics": ["*"], "changes": {"record_bytes": {"old": 921_600, "new": null}}, "is_stricter": false},
+        {"topics": ["xx"], "changes": {"rule": {"old": "a", "new": null}, "record_bytes": {"old": 1000, "new": null}},
+         "is_stricter": false, "is_example": true},
     ]);
     let found = against(old, new);
     assert_eq!(found["groups"], groups);
@@ -100,6 +106,146 @@ fn a_change_is_stricter_if_it_can_stop_a_record_that_passed() {
             "{old} -> {new}"
         );
     }
+}
+
+#[test]
+fn a_stricter_overlap_of_patterns_is_shown_by_a_name_that_neither_file_lists() {
+    let rule = |name: &str, topics: &str, kib| {
+        format!("{{name: {name}, topics: [{topics}], limits: {{record_bytes: {kib}KiB}}}}")
+    };
+    let (docs, invoices, listed) = (
+        rule("d", "'docs.*'", 900),
+        rule("i", "'*.invoice'", 128),
+        rule("l", "docs.invoice", 1),
+    );
+    let (dead, shop, internal) = (
+        rule("q", "'*.dlq'", 900),
+        rule("s", "'shop.*'", 100),
+        rule("r", "'/.+-internal/'", 900),
+    );
+    for (old, new, example, kib) in [
+        (
+            docs.clone(),
+            format!("{invoices}, {docs}"),
+            "docs.invoice",
+            128,
+        ),
+        (
+            format!("{listed}, {docs}"),
+            format!("{listed}, {invoices}, {docs}"),
+            "docs..invoice",
+            128,
+        ),
+        (
+            format!("{dead}, {shop}"),
+            format!("{shop}, {dead}"),
+            "shop.dlq",
+            100,
+        ),
+        (internal, String::new(), "x-internal", 64),
+    ] {
+        let [old, new] =
+            [old, new].map(|rules| format!("limits: {{record_bytes: 64KiB}}\nrules: [{rules}]"));
+        let found = against(&old, &new);
+        let group = &found["groups"][0];
+        assert_eq!(
+            json!([
+                group["topics"],
+                group["changes"]["record_bytes"],
+                group["is_stricter"],
+                group["is_example"]
+            ]),
+            json!([[example], {"old": 921_600, "new": kib * 1024}, true, true]),
+            "{found}"
+        );
+        assert!(
+            check(&old, &new, &[])
+                .out
+                .contains(&format!("  example: {example}\n"))
+        );
+    }
+}
+
+#[test]
+fn patterns_with_too_many_overlaps_are_named_as_not_compared() {
+    let globs = Vec::from_iter((0..24).map(|number| format!("'*-w{number}x*'"))).join(", ");
+    let file = |bytes| {
+        format!("rules: [{{name: a, topics: [{globs}], limits: {{record_bytes: {bytes}}}}}]")
+    };
+    let found = against(&file(2000), &file(1000));
+    let text = found["not_compared"][0].as_str().unwrap();
+    assert!(
+        text.starts_with("overlaps") && text.contains("--cluster"),
+        "{found}"
+    );
+    assert_eq!(found["groups"][0]["is_stricter"], true);
+}
+
+#[test]
+fn a_stricter_change_outside_the_limits_names_its_key() {
+    let file = |retention: &str, rule: &str| {
+        let store = STORE.replace("keys:", &format!("retention: {retention}, keys:"));
+        format!("{store}rules: [{{name: a, topics: [a], {rule}}}]")
+    };
+    let limit = |bytes| format!("limits: {{record_bytes: {bytes}}}");
+    let of_clients = |bytes| format!("clients: {{client_ids: ['batch-*']}}, {}", limit(bytes));
+    let offload = "action: offload";
+    for (old, new, key, client_id) in [
+        (
+            file("16d", &limit(900)),
+            file("16d", &(limit(900) + ", codecs: {allow: [zstd]}")),
+            "codecs.allow",
+            None,
+        ),
+        (
+            file("16d", &of_clients(900)),
+            file("16d", &of_clients(800)),
+            "record_bytes",
+            Some("batch-"),
+        ),
+        (
+            file("16d", offload),
+            file("3d", offload),
+            "claim_check.retention",
+            None,
+        ),
+        (
+            file("16d", "action: observe"),
+            file("16d", "action: offload, offload: {max_bytes: 1MB}"),
+            "offload.max_bytes",
+            None,
+        ),
+    ] {
+        let group = against(&old, &new)["groups"][0].clone();
+        assert!(
+            group["is_stricter"] == true && group["changes"][key].is_object(),
+            "{group}"
+        );
+        assert_eq!(group["client"]["client_id"].as_str(), client_id);
+    }
+    let text = check(&file("16d", offload), &file("3d", offload), &[]).out;
+    assert!(text.contains("may end offloading"), "{text}");
+    assert_eq!(
+        against(&file("3d", offload), &file("16d", offload))["groups"],
+        json!([])
+    );
+}
+
+#[test]
+fn a_review_says_that_it_has_not_compared_secrets() {
+    let file = |digit: &str| {
+        format!(
+            "claim_check: {{store: 'file:///claims', keys: [{{id: k, secret: 'x{}'}}]}}",
+            digit.repeat(40)
+        )
+    };
+    let text = check(&file("1"), &file("2"), &[]).out;
+    assert!(
+        text.contains("not compared: secrets")
+            && !text.contains("Nothing has changed")
+            && !text.contains("2222"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -231,6 +377,49 @@ fn the_references_ci_script_fails_without_the_limit_even_above_the_producers_own
             text.contains("record_bytes: 2,097,152 ->"),
             !is_passing,
             "{text}"
+        );
+    }
+}
+
+#[test]
+fn check_says_that_a_value_limit_is_no_maximum_under_an_offloading_rule() {
+    for (maximum, is_advised) in [("none", true), ("10MB", false)] {
+        let rule = format!(
+            "limits: {{value_bytes: 10MB}}, action: offload, offload: {{max_bytes: {maximum}}}"
+        );
+        let yaml = format!("{CLUSTER}{STORE}rules: [{{name: a, topics: [a], {rule}}}]");
+        let advice =
+            command::sizegate(&["check", "--no-secrets", "--output=json"], &yaml).json()["advice"]
+                .to_string();
+        assert_eq!(
+            advice.contains("set offload.max_bytes"),
+            is_advised,
+            "{advice}"
+        );
+    }
+}
+
+#[test]
+fn explain_prints_no_command_that_lowers_a_known_limit() {
+    let broker = sizegate_test_support::scripted::Broker::healthy(&[("orders", 1, 10_000_000)]);
+    let proxy = sizegate_test_support::Sizegate::builder(&broker.bootstrap()).start();
+    let error = "org.apache.kafka.common.errors.RecordTooLargeException: The request included a message larger than the max \
+                 message size the server will accept.";
+    let arguments = [
+        "explain",
+        "orders",
+        "--value-bytes",
+        "2000000",
+        "--error",
+        error,
+    ];
+    let url = format!("http://{}", proxy.admin());
+    for (more, is_proposed) in [(&[][..], true), (&["--proxy", &url], false)] {
+        let explained = command::sizegate_without_config(&[&arguments, more].concat());
+        assert_eq!(
+            explained.out.contains("max.message.bytes=2359296"),
+            is_proposed,
+            "{explained:?}"
         );
     }
 }

@@ -15,7 +15,7 @@ use super::{
 };
 use sizegate_policy::facts::UnreadFact;
 use sizegate_policy::libraries::large_values::describe_upload;
-use sizegate_policy::lifetime::{Outliving, Placement};
+use sizegate_policy::lifetime::Placement;
 use sizegate_policy::refusal::not_offloaded;
 
 /// The answer to a [`Question`].
@@ -92,7 +92,7 @@ pub fn answer(question: &Question, facts: &ExplainInputs<'_>) -> Result<Answer, 
         notes.push(format!("The remedy of rule \"{}\": {remedy}", rule.name));
     }
     match &case.placement {
-        Some(Placement::Limited(Outliving { topic, room_bytes })) => notes.push(not_offloaded(topic, *room_bytes)),
+        Some(Placement::Limited(why)) => notes.push(not_offloaded(&why.topic, why)),
         Some(Placement::LastResort(outliving)) => notes.push(format!(
             "This family member offloads a batch only if the broker would refuse it, because {outliving} keeps records \
              for longer than the store keeps objects. Those objects expire early: set claim_check.reference_store."

@@ -30,6 +30,27 @@ fn first(rule: FindingRule, yaml: &str, facts: &ClusterFacts) -> Option<Finding>
 }
 
 #[test]
+fn the_producer_of_dead_letters_needs_room_only_for_the_largest_offloaded_value() {
+    let facts = cluster(&[("a", MIB), ("a-dlt", 2 * MIB)]);
+    for (maximum, writer, is_reported) in [
+        ("10MB", "11MB", false),
+        ("10MB", "10MB", true),
+        ("none", "11MB", true),
+    ] {
+        let yaml = format!(
+            "claim_check: {{store: 'file:///a', keys: [{{id: k, secret: '0123456789abcdef0123456789abcdef'}}]}}\n\
+             rules: [{{name: a, topics: [a], action: offload, offload: {{max_bytes: {maximum}}}}}]\n{}",
+            FAMILY.replace("none", writer)
+        );
+        assert_eq!(
+            first(FindingRule::FamilyWriterTooSmall, &yaml, &facts).is_some(),
+            is_reported,
+            "{yaml}"
+        );
+    }
+}
+
+#[test]
 fn align_and_check_report_exactly_the_members_that_are_not_aligned() {
     let limits = [
         "batch_bytes: none",

@@ -205,3 +205,10 @@ fn a_limit_above_kafkas_maximum_is_not_advised() {
         }
     }
 }
+
+#[test]
+fn a_value_has_at_least_the_size_that_its_refusal_states() {
+    let text = "sizegate refused scans-0: … [gate=value at_least_bytes=15000000 limit_bytes=10000000 source=rule rule=scans \
+                topic=scans partition=0 batch_bytes=900 uncompressed_at_least_bytes=15000073 codec=zstd records=1 record=1 id=1]";
+    assert_eq!(diagnosed(text).question.value_bytes, Some(15_000_000));
+}

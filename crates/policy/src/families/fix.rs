@@ -34,7 +34,9 @@ impl Policy {
         };
         Some(match (gap.holder, gap.topic_config) {
             (LimitOwner::Writer, _) => {
-                GapFix::Writer((!self.redeems_originals(&family.main)).then_some(needed))
+                let is_unbounded = self.redeems_originals(&family.main)
+                    && gap.main_bytes == Some(self.frame_bytes);
+                GapFix::Writer((!is_unbounded).then_some(needed))
             }
             (LimitOwner::Member, Some(key)) => GapFix::TopicConfig(key, needed),
             (LimitOwner::Member, None) => GapFix::Rule(needed),

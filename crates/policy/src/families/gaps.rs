@@ -1,6 +1,8 @@
 //! Measures how far a family member's limits fall short of what its main topic's records need.
 
-use sizegate_protocol::batch::{BATCH_HEADER_BYTES, estimate, varint_bytes};
+use sizegate_protocol::batch::{
+    BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES, estimate, varint_bytes,
+};
 use sizegate_protocol::vocabulary::{
     Gate, Limit, LimitSource, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, SEGMENT_BYTES,
     labelled,
@@ -124,7 +126,16 @@ pub fn gaps(
         })
     };
     let written_bytes = if policy.redeems_originals(main) {
-        Some(policy.frame_bytes)
+        // A rule for some clients may allow them more.
+        let maximum = policy.for_topic(main).offload_maximum;
+        let maximum = maximum.filter(|_| policy.rules_for_some_clients(main).next().is_none());
+        Some(
+            maximum
+                .map_or(u64::MAX, |it| {
+                    it.value.saturating_add(ESTIMATE_OVERHEAD_BYTES)
+                })
+                .min(policy.frame_bytes),
+        )
     } else {
         // A batch limit does not bound compressed records, so without another limit the record counts as uncompressed.
         let by_batch = || Some(size_at(Gate::Estimate, main_bytes(Gate::Batch)?));

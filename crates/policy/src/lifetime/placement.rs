@@ -78,9 +78,15 @@ impl Policy {
         if self.is_member(topic, &settings_of(topic)) {
             return outliving.map_or(Placement::Store(StoreKind::Age), Placement::LastResort);
         }
+        let outliving_with = |topic: Arc<str>, room_bytes| Outliving {
+            is_forever: settings_of(&topic)
+                .retention()
+                .is_some_and(|it| it.min_age().is_none()),
+            topic,
+            room_bytes,
+        };
         if let Some(topic) = outliving {
-            let room_bytes = None;
-            return Placement::Limited(Outliving { topic, room_bytes });
+            return Placement::Limited(outliving_with(topic, None));
         }
         let is_unread = |name: &&Arc<str>| settings_of(name) == SettingsLookup::Unread;
         if let Some(unread) = holders.names().find(is_unread)
@@ -89,9 +95,11 @@ impl Policy {
             return Placement::Postponed(Arc::clone(unread));
         }
         let members = holders.of_values.iter().filter(|it| outlives(&it.topic));
-        let rooms = members.map(|member| Outliving {
-            topic: Arc::clone(&member.topic),
-            room_bytes: Some(room_bytes(member, &settings_of(&member.topic))),
+        let rooms = members.map(|it| {
+            outliving_with(
+                Arc::clone(&it.topic),
+                Some(room_bytes(it, &settings_of(&it.topic))),
+            )
         });
         let tightest = rooms.min_by_key(|it| it.room_bytes);
         tightest.map_or(Placement::Store(StoreKind::Age), Placement::Limited)

@@ -177,9 +177,9 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, message: &mut Message) {
                 "No record is too large on its own, so all would be delivered in several batches."
                     .to_owned(),
             ),
-            RefusalNote::Outlives(Outliving { topic, room_bytes }) => (
+            RefusalNote::Outlives(outliving) => (
                 Role::Rewriting,
-                not_offloaded(&message.name(topic), *room_bytes),
+                not_offloaded(&message.name(&outliving.topic), outliving),
             ),
             RefusalNote::TooLargeWithTickets => (
                 Role::Rewriting,
@@ -314,8 +314,12 @@ fn cannot_offload(max_bytes: u64) -> String {
 }
 
 /// Says why nothing is offloaded because of `outliving`, and names the cures.
-pub fn not_offloaded(outliving: &str, room_bytes: Option<u64>) -> String {
-    match room_bytes {
+pub fn not_offloaded(outliving: &str, why: &Outliving) -> String {
+    match why.room_bytes {
+        None if why.is_forever => format!(
+            "No value is offloaded, because {outliving} can keep records for longer than any store keeps objects: set \
+             claim_check.reference_store."
+        ),
         None => format!(
             "No value is offloaded, because {outliving} keeps records for longer than the store keeps objects: set \
              claim_check.reference_store, or extend the store's expiry and then claim_check.retention."

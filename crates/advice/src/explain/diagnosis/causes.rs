@@ -20,6 +20,9 @@ use sizegate_policy::libraries::margin::MAX_LIMIT_BYTES;
 
 const SASL_LIMIT: &str = "sasl.server.max.receive.size";
 
+/// The warning for a change that is proposed without knowing the current value.
+pub(super) const KEEP_HIGHER: &str = " Keep any current value that is higher than the one below.";
+
 /// Returns the possible causes.
 pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
     let error = Error {
@@ -139,7 +142,7 @@ impl Error<'_> {
         });
         let advice = match size_bytes {
             Some(bytes) if is_proven && buffer.is_none() || bytes > MAX_LIMIT_BYTES => "",
-            Some(_) => " Keep any current value that is higher than the one below.",
+            Some(_) => KEEP_HIGHER,
             None if party == By::Consumer => " Raise it above the largest batch in the topic.",
             None => " Raise it, or send less.",
         };

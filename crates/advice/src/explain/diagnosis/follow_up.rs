@@ -1,5 +1,6 @@
 //! Continues from a diagnosis to the complete answer, for `sizegate explain --error` and `POST /api/v1/diagnose`.
 
+use super::causes::KEEP_HIGHER;
 use super::{By, Diagnosis, Missing};
 use crate::explain::{Question, SizeBasis};
 
@@ -7,6 +8,18 @@ impl Diagnosis {
     /// Returns whether the sizes of the question are only lower bounds.
     pub fn lacks_exact_size(&self) -> bool {
         self.missing.contains(&Missing::ExactSize)
+    }
+
+    /// Removes the changes to the brokers' limits. They follow from the message alone, and could lower a limit that is known.
+    pub fn withdraw_changes(&mut self) {
+        for cause in self
+            .causes
+            .iter_mut()
+            .filter(|cause| cause.by == By::Broker)
+        {
+            cause.change = None;
+            cause.text = cause.text.replace(KEEP_HIGHER, "");
+        }
     }
 
     /// Returns the complete answer, or `None` if the message and the user's `given` facts describe no record.
@@ -40,6 +53,9 @@ impl Diagnosis {
             self,
             self.lacks_exact_size().then_some(SizeBasis::LowerBound),
         )?;
+        if passes == Some(true) {
+            self.withdraw_changes();
+        }
         // The producer checks each record on its own.
         if passes != Some(true) || !given.has_sizes() || self.refused_by == Some(By::Client) {
             return Ok(Some(answer));

@@ -151,6 +151,9 @@ fn add_sizes(found: &Found, question: &mut Question) {
         (_, Some(gate)) => fit(size, &|record| record.size_at(gate)),
         (_, None) => fit(batch, &|record| record.uncompressed_bytes),
     };
+    // A bound on the whole batch can say less than the size at the gate.
+    let at_gate = gate.filter(|gate| matches!(gate, Gate::Record | Gate::Estimate | Gate::Value));
+    let value = value.max(at_gate.and_then(|gate| fit(size, &|record| record.size_at(gate))));
     question.value_bytes = found.fact_bytes(Fact::Payload).or(value);
     let by_franz = found
         .fact_bytes(Fact::Compressed)

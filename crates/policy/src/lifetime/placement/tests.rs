@@ -36,7 +36,11 @@ fn compacted() -> SettingsLookup {
 
 fn limited(topic: &str, room_bytes: Option<u64>) -> Placement {
     let topic = topic.into();
-    Placement::Limited(Outliving { topic, room_bytes })
+    Placement::Limited(Outliving {
+        topic,
+        room_bytes,
+        is_forever: false,
+    })
 }
 
 /// Compiles a policy that offloads every topic, with and then without a reference store.
@@ -61,7 +65,33 @@ fn row(family: &str, topic: &str, (special, lookup): (&str, SettingsLookup)) -> 
             days(7)
         }
     };
-    policies(family, &TOPICS).map(|policy| policy.placement(topic, settings_of).unwrap())
+    policies(family, &TOPICS).map(
+        |policy| match policy.placement(topic, settings_of).unwrap() {
+            Placement::Limited(it) => limited(&it.topic, it.room_bytes),
+            other => other,
+        },
+    )
+}
+
+#[test]
+fn a_longer_retention_is_advised_only_if_one_can_be_enough() {
+    let [_, policy] = policies("", &TOPICS);
+    for (lookup, is_advised) in [
+        (days(30), true),
+        (compacted(), false),
+        (Known(settings(-1, false)), false),
+    ] {
+        let Some(Placement::Limited(it)) = policy.placement("orders", |_| lookup.clone()) else {
+            panic!("{lookup:?}")
+        };
+        let advice = crate::refusal::not_offloaded("orders", &it);
+        assert!(advice.contains("claim_check.reference_store"));
+        assert_eq!(
+            advice.contains("claim_check.retention"),
+            is_advised,
+            "{advice}"
+        );
+    }
 }
 
 #[test]

@@ -106,6 +106,17 @@ fn a_topic_that_outlives_the_store_offloads_nothing_until_the_advice_is_followed
         let refused = send(&proxy.bootstrap(), &topic, OVERSIZED_BYTES);
         assert_eq!(refused.code, MESSAGE_TOO_LARGE);
         assert_mentions(&format!("{refused:?}"), "set claim_check.reference_store");
+        assert_eq!(
+            format!("{refused:?}").contains("claim_check.retention"),
+            config == MONTH
+        );
+        let listed = proxy
+            .json(&format!("/api/v1/topics?topic={}", topic.name))
+            .to_string();
+        assert!(
+            listed.contains("\"limit_bytes\":65536") && !listed.contains("is_offloaded_above"),
+            "{listed}"
+        );
         assert_eq!(send(&proxy.bootstrap(), &topic, FITTING_BYTES).code, 0);
         assert_eq!(objects(&deployment), [0, 0]);
 
@@ -133,6 +144,38 @@ fn a_topic_that_outlives_the_store_offloads_nothing_until_the_advice_is_followed
         assert_eq!(json!(deployment.findings(&deployment.stem)), json!([]));
         claim_text(&deployment.yaml(), &["retention-check"], 0);
     }
+}
+
+#[test]
+fn verify_counts_the_tickets_that_outlive_their_objects() {
+    let deployment = deploy();
+    let topic = deployment.create_topic("", 1, &[]);
+    assert_eq!(
+        send(&deployment.start().bootstrap(), &topic, OVERSIZED_BYTES).code,
+        0
+    );
+    let expiring = || deployment.json(&["verify", &topic.name], 0)["expiring"].clone();
+    assert_eq!(expiring(), json!({"tickets": 0, "first_at": null}));
+    deployment
+        .kafka
+        .alter_topic_config(&topic.name, &[(MONTH.0, Some(MONTH.1))]);
+    let found = eventually(HANG_TIMEOUT, "the new retention", || {
+        Some(expiring()).filter(|it| it["tickets"] == 1)
+    });
+    // The store keeps objects for 16 days.
+    let day = |days: u64| {
+        sizegate_protocol::text::rfc3339(
+            std::time::SystemTime::now() + std::time::Duration::from_secs(days * 86_400),
+        )
+    };
+    assert!(
+        (&*day(15)..&*day(16)).contains(&found["first_at"].as_str().unwrap()),
+        "{found}"
+    );
+    assert_mentions(
+        &deployment.claim(&["verify", &topic.name]).out,
+        "1 ticket can expire before",
+    );
 }
 
 #[test]
