@@ -13,9 +13,9 @@ pub(crate) mod lookup_queue;
 pub(crate) mod poll;
 pub(crate) mod status;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
@@ -25,6 +25,7 @@ use sizegate_net::{Connector, deadline_in, race};
 use tokio::sync::Notify;
 
 use crate::cache::registry::{LookupKey, LookupStatus, Registry};
+use crate::cache::topic::Topic;
 use crate::client::anonymous::AnonymousBroker;
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
@@ -42,6 +43,8 @@ use crate::topology::{Event, Source};
 /// The timeout for resolving a name, and for re-testing an address that looped back.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
+type Selection = dyn Fn(&mut Vec<Arc<Topic>>) + Send + Sync;
+
 /// The state shared by the control plane's tasks.
 pub(crate) struct ControlPlane {
     pub(crate) topology: SharedTopology,
@@ -52,6 +55,8 @@ pub(crate) struct ControlPlane {
     pub(crate) connector: Connector,
     pub(crate) sasl: Arc<ArcSwapOption<Sasl>>,
     pub(crate) refresh_interval: Duration,
+    /// Removes the topics whose limits a refresh need not read.
+    pub(crate) selection: OnceLock<Box<Selection>>,
     /// Starts the next refresh early, on a new connection.
     pub(crate) refresh_now: Notify,
     /// Whether the control plane uses the same listener and TLS settings as the sessions.
@@ -80,6 +85,7 @@ impl ControlPlane {
                 config.cluster.admin_sasl.clone(),
             )),
             refresh_interval: config.cluster.refresh_interval,
+            selection: OnceLock::new(),
             refresh_now: Notify::new(),
             are_clients_anonymous: AtomicBool::new(false),
             anonymous_broker: AnonymousBroker::default(),

@@ -41,7 +41,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use self::build::{StartError, build, build_with, instance_name};
-pub use self::control_plane::track_cluster;
+pub use self::control_plane::{track_cluster, track_topics};
 pub(crate) use self::listener::BoundSockets;
 pub(crate) use self::listener::Listeners;
 pub use self::readiness::Readiness;

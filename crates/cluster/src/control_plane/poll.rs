@@ -142,7 +142,10 @@ async fn refresh(
     keep_hidden_topics(control_plane, link, &unlisted).await?;
     control_plane.registry.remove_unlisted(&unlisted, sent_at);
 
-    let topics = control_plane.registry.topics();
+    let mut topics = control_plane.registry.topics();
+    if let Some(select) = control_plane.selection.get() {
+        select(&mut topics);
+    }
     let pages = topics.len().div_ceil(describe::TOPICS_PER_REQUEST);
     let delay = match pace {
         Pace::Spread if pages > 1 => {

@@ -2,10 +2,12 @@
 //!
 //! The control plane has its own thread, because decoding a large cluster's responses takes tens of milliseconds.
 
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use sizegate_config::TopicPattern;
 use tokio_util::sync::CancellationToken;
 
 use super::threads::Threads;
@@ -20,6 +22,32 @@ pub async fn track_cluster(shared: &Arc<Shared>, shutdown: &CancellationToken) {
         shared.cluster.run(shutdown.clone()),
         families::follow(Arc::clone(shared), shutdown.clone())
     );
+}
+
+/// Like [`track_cluster`], but reads the limits of only the matching topics and their families. Reading those of thousands of
+/// others would take longer than a command's own work.
+pub async fn track_topics(
+    shared: &Arc<Shared>,
+    patterns: Vec<TopicPattern>,
+    shutdown: &CancellationToken,
+) {
+    let state = Arc::downgrade(shared);
+    shared.cluster.select_topics(move |topics| {
+        let Some(shared) = state.upgrade() else {
+            return;
+        };
+        shared.regroup();
+        let _ = shared.grouped.set(());
+        let (policy, mut wanted) = (shared.policy.load(), HashSet::new());
+        let matchers = Vec::from_iter(patterns.iter().map(TopicPattern::compile));
+        for name in topics.iter().map(|topic| &topic.name) {
+            if matchers.iter().any(|it| it.matches(name)) && wanted.insert(Arc::clone(name)) {
+                wanted.extend(policy.families().relatives(name));
+            }
+        }
+        topics.retain(|topic| wanted.contains(&topic.name));
+    });
+    shared.cluster.run(shutdown.clone()).await;
 }
 
 /// Starts the control plane's thread. See [`StartOptions::monitors`](crate::StartOptions::monitors) for `monitors`.

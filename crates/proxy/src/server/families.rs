@@ -93,7 +93,7 @@ async fn run_blocking<T: Send + 'static>(
 
 impl Shared {
     /// Recomputes the families from the current topics.
-    fn regroup(&self) {
+    pub(super) fn regroup(&self) {
         if self.policy.load().looks_for_families() {
             let topics = self.topic_names();
             self.policy
