@@ -16,6 +16,8 @@ use super::limits::{BROKER_DEFAULT_BYTES, Proposal, TopicLimits, WithheldReason}
 /// The main topics of each family member.
 pub(crate) struct Memberships {
     mains: BTreeMap<String, BTreeSet<String>>,
+    /// The members that the configuration is known to declare in an enforcing family.
+    pub(super) enforced: BTreeSet<String>,
 }
 
 impl Memberships {
@@ -25,7 +27,10 @@ impl Memberships {
         for (member, main) in pairs {
             mains.entry(member).or_default().insert(main);
         }
-        Self { mains }
+        Self {
+            mains,
+            enforced: BTreeSet::new(),
+        }
     }
 
     /// Collects the declared and detected families of a cluster.
@@ -34,7 +39,11 @@ impl Memberships {
             let members = family.members.iter();
             members.map(|member| (member.topic.to_string(), family.main.to_string()))
         });
-        Self::new(pairs)
+        let enforced = families.all().iter().flat_map(|family| family.enforced());
+        Self {
+            enforced: enforced.map(|member| member.topic.to_string()).collect(),
+            ..Self::new(pairs)
+        }
     }
 
     /// Adds the families that the topics' names imply, because saved metrics may not list any.

@@ -125,7 +125,8 @@ pub(super) fn rules(
                     let [main] = *mains else { return true };
                     !(is_shared
                         && limited.contains(&**main)
-                        && declared.add(main, member, record_bytes, limit_of))
+                        && (families.enforced.contains(member)
+                            || declared.add(main, member, record_bytes, limit_of)))
                 });
             names.retain(|name| !matcher.matches(name));
         } else {
@@ -142,6 +143,9 @@ pub(super) fn rules(
             let globs = IDLE_ENDINGS.map(|ending| format!("{glob}{ending}"));
             exempt.entry(Exemption::Unlisted).or_default().extend(globs);
         }
+    }
+    if !families.enforced.is_empty() && !limiting.is_empty() {
+        limiting += "  # Keep your families, which exempt their members from these limits.\n";
     }
     exempt.retain(|_, topics| !topics.is_empty());
     observing_rule(&exempt, &mut taken) + &limiting + &declared.yaml()

@@ -187,8 +187,8 @@ fn whatever_only_the_new_file_refuses_is_in_a_stricter_group_and_every_example_i
         let [old, new] = pair(&mut Random(seed), &store);
         let context = format!("seed {seed}\n{old}\n{new}");
         // The broker reports no limit, like a review without a cluster. It has no side topic, so a diverted record is refused.
-        let broker = Broker::healthy(&[]);
-        TOPICS.iter().for_each(|topic| add_topic(&broker, topic));
+        let broker = Broker::healthy(&TOPICS.map(|topic| (topic, 1, 0)));
+        broker.update(|cluster| cluster.forbids_configs = true);
         let [before, after] =
             [&old, &new].map(|file| Sizegate::builder(&broker.bootstrap()).yaml(file).start());
         let mut stopped = Vec::new();
