@@ -41,7 +41,7 @@ await run({
 
   "a topic lists the senders of its large records, and says that sampling misses some": async (open) => {
     const page = await open();
-    assert.match(await view(page, `#/topics/${unruled}`), /shop none librdkafka\/2\.16\.1 at least 2,400,012 .*Sampling misses some senders/);
+    assert.match(await view(page, `#/topics/${unruled}`), /shop none librdkafka\/2\.16\.1 127\.0\.0\.1:\d+ at least 2,400,012 .*Sampling misses some senders/);
     assert.match(await view(page, `#/topics/${exact}`), /No record of 16 KiB or more was seen/);
   },
 

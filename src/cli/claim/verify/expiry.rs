@@ -8,6 +8,9 @@ use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::{counted, rfc3339};
 use sizegate_ticket::{StoreKind, VerifiedTicket};
 
+/// The reason why the number of tickets is unknown.
+const UNREAD: &str = "The topic's retention could not be read, which needs DescribeConfigs, so its objects may expire before their records.";
+
 /// The tickets of one topic that outlive their objects.
 pub(super) struct Expiry {
     /// The age up to which the topic keeps a record; `None` if it could not be read.
@@ -65,13 +68,15 @@ impl Expiry {
                 "The objects of {tickets} can expire before their records, the first at {first}. Run \
                  `sizegate claim retention-check`.\n"
             ),
-            None => "The topic's retention could not be read, so its objects may expire before their records.\n".to_owned(),
+            None => format!("{UNREAD}\n"),
         })
     }
 
-    /// Returns their number, which is null if it is unknown, and the first expiry.
+    /// Returns their number and the first expiry, or the reason why both are unknown.
     pub(super) fn to_json(&self) -> Value {
-        let is_known = self.max_age.is_some() || self.tickets == 0;
-        json!({"tickets": is_known.then_some(self.tickets), "first_at": self.first.filter(|_| is_known).map(rfc3339)})
+        if self.max_age.is_none() && self.tickets > 0 {
+            return json!({"tickets": null, "first_at": null, "unread": UNREAD});
+        }
+        json!({"tickets": self.tickets, "first_at": self.first.map(rfc3339)})
     }
 }
