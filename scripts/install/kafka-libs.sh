@@ -2,7 +2,7 @@
 # kafka-libs.sh VERSION [SET]   the jars of Apache Kafka VERSION from Maven Central; prints their folder
 #
 # SET is broker, client (the default), streams, connect, mirror (MirrorMaker 2), spring (Spring Kafka), debezium, tools,
-# zookeeper (a broker before 4.0) or distribution (the broker and the tools with Log4j 2); `all`
+# exporter (Prometheus's JMX exporter), zookeeper (a broker before 4.0) or distribution (the broker and the tools with Log4j 2); `all`
 # fetches every one but mirror and debezium and prints the folder that holds them. Each is in .cache/kafka/VERSION/SET and is
 # fetched once for what scripts/kafka/pom.xml (or debezium.xml) says; what Maven downloads on the way stays in .cache/maven. Progress goes to stderr.
 set -euo pipefail
@@ -12,7 +12,7 @@ cd "$(dirname "$0")/../.."
 version=${1:?usage: kafka-libs.sh VERSION [broker|client|streams|connect|mirror|spring|debezium|tools|all]}
 set_name=${2:-client}
 pom=scripts/kafka/pom.xml
-case $set_name in debezium | zookeeper | distribution) pom=scripts/kafka/$set_name.xml ;; esac
+case $set_name in debezium | exporter | zookeeper | distribution) pom=scripts/kafka/$set_name.xml ;; esac
 cache=$(real_cache)
 home=$cache/kafka/$version
 
@@ -53,7 +53,7 @@ fetch() {
 }
 
 case $set_name in
-  broker | client | streams | connect | mirror | spring | debezium | tools | zookeeper | distribution)
+  broker | client | streams | connect | mirror | spring | debezium | exporter | tools | zookeeper | distribution)
     fetch "$set_name"
     echo "$home/$set_name"
     ;;

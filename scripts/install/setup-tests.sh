@@ -41,6 +41,7 @@ step ./kafka-libs.sh "$latest_kafka" tools
 step ./kafka-distribution.sh "$latest_kafka"
 step ./kafka-libs.sh 4.3.0 spring
 step ./kafka-libs.sh 4.3.0 debezium
+step ./kafka-libs.sh "$latest_kafka" exporter
 for version in 3.9.1 4.1.1 4.3.0; do step ./java-classes.sh client "$version"; done
 for set_name in kafka4 streams spring debezium connect reference; do step ./java-classes.sh "$set_name"; done
 step ./python-env.sh

@@ -1,7 +1,7 @@
 //! Builds the JSON records for `refusals.topic`. Each refusal is one record with the fields of its log line; bursts are
 //! summarised as counts.
 //!
-//! Invariant: those of [`RepeatCounter`] apply, and at most [`MAX_BURST`] refusals per topic, gate and client get their
+//! Invariant: those of [`RepeatCounter`] apply, and at most [`MAX_BURST`] refusals per topic, rule, gate and client get their
 //! own record between two summaries. No record content is included, except for a key in the form that
 //! `refusals.record_key` allows.
 
@@ -40,6 +40,7 @@ pub struct RefusalRecords {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Key {
     topic: String,
+    rule: Option<String>,
     /// `None` if the broker's error does not identify a gate.
     gate: Option<Gate>,
     action: Action,
@@ -108,6 +109,7 @@ impl RefusalRecords {
                     "count": count,
                     "refused_by": key.refused_by,
                     "gate": key.gate.map(|gate| gate.label()),
+                    "rule": key.rule,
                     "action": key.action.label(),
                     "topic": key.topic,
                     "client_id": key.client_id,
@@ -150,6 +152,7 @@ impl Key {
     fn of(refusal: &RefusalRecord) -> Self {
         Self {
             topic: first_chars(&refusal.topic, MAX_TOPIC_NAME_BYTES).into(),
+            rule: refusal.rule.clone(),
             gate: Some(refusal.gate),
             action: refusal.action,
             is_loop: refusal.is_loop,
@@ -161,6 +164,7 @@ impl Key {
     fn of_broker(refusal: &BrokerRefusal) -> Self {
         Self {
             topic: first_chars(&refusal.topic, MAX_TOPIC_NAME_BYTES).into(),
+            rule: None,
             gate: refusal.gate,
             action: Action::Reject,
             is_loop: false,

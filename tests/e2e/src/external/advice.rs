@@ -10,6 +10,7 @@ pub(crate) mod limits;
 mod lower_bounds;
 pub(crate) mod observe_mode;
 pub(crate) mod probe;
+mod recipes;
 mod refusal_text;
 pub(crate) mod remedies;
 pub(crate) mod rollout;

@@ -2,6 +2,7 @@
 //! when it should, every rule evaluates, and every dashboard query returns data. The run provokes failures, because some
 //! queries are empty on a healthy system.
 
+mod bypass;
 mod conditions;
 mod healthy;
 mod namespaces;
@@ -105,6 +106,11 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(sizegate: &Sizegate) -> Self {
+        Self::start_with(sizegate, "")
+    }
+
+    /// Starts Prometheus with further entries of `scrape_configs`.
+    fn start_with(sizegate: &Sizegate, jobs: &str) -> Self {
         let dir = new_dir("prometheus");
         let rules = |name: &str| deploy("prometheus").join(name).display().to_string();
         let shipped = std::fs::read_to_string(rules("prometheus.yml")).unwrap();
@@ -113,7 +119,7 @@ impl Prometheus {
             .replace("localhost:9644", &sizegate.admin().to_string())
             .replace("- recording.yml", &format!("- {}", rules("recording.yml")))
             .replace("- alerts.yml", &format!("- {}", rules("alerts.yml")));
-        std::fs::write(dir.join("prometheus.yml"), config).unwrap();
+        std::fs::write(dir.join("prometheus.yml"), config + jobs).unwrap();
         let address = std::net::SocketAddr::from(([127, 0, 0, 1], ports::free_ports(1)));
         let mut command = Command::new(promtool().with_file_name("prometheus"));
         command
