@@ -15,7 +15,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
 use sizegate_advice::explain::{
-    self, Answer, BadQuestion, Diagnosis, NOT_RECOGNISED, Producer, Question,
+    self, Answer, BadQuestion, Diagnosis, Mistake, NOT_RECOGNISED, Producer, Question,
 };
 use tokio::sync::Semaphore;
 
@@ -70,6 +70,20 @@ impl Unanswered {
     }
 }
 
+fn long_question() -> Unanswered {
+    Unanswered::bad_request(
+        format!("the request's body exceeds the limit of {MAX_QUESTION_BYTES} bytes"),
+        None,
+    )
+}
+
+fn long_error() -> Unanswered {
+    let error = format!(
+        "the request's body exceeds the limit of {MAX_ERROR_BYTES} bytes: give only the error's own lines"
+    );
+    Unanswered::bad_request(error, Some("error".to_owned()))
+}
+
 impl From<BadQuestion> for Unanswered {
     fn from(error: BadQuestion) -> Self {
         let status = match error {
@@ -94,16 +108,14 @@ impl IntoResponse for Unanswered {
 type Body = Result<Json<Box<RawValue>>, JsonRejection>;
 
 /// Reads a request's body. It is parsed as JSON first, so that the error for a field has no line and column.
-fn read<T: DeserializeOwned>(body: Body, max_body_bytes: usize) -> Result<T, Unanswered> {
+fn read<T: DeserializeOwned>(
+    body: Body,
+    too_large: impl FnOnce() -> Unanswered,
+) -> Result<T, Unanswered> {
     let parsed = body.and_then(|Json(text)| Json::<Value>::from_bytes(text.get().as_bytes()));
-    let Json(json) = parsed.map_err(|rejection| {
-        let error = match rejection.status() {
-            StatusCode::PAYLOAD_TOO_LARGE => {
-                format!("the request's body exceeds the limit of {max_body_bytes} bytes")
-            }
-            _ => rejection.body_text(),
-        };
-        Unanswered::bad_request(error, None)
+    let Json(json) = parsed.map_err(|rejection| match rejection.status() {
+        StatusCode::PAYLOAD_TOO_LARGE => too_large(),
+        _ => Unanswered::bad_request(rejection.body_text(), None),
     })?;
     serde_path_to_error::deserialize(json).map_err(|error| {
         let field = error.path().iter().next_back().map(Segment::to_string);
@@ -158,7 +170,7 @@ async fn explain(
     body: Body,
 ) -> Result<Result<Json<ExplainResponse>, Unanswered>, RenderError> {
     run(permits, move || {
-        let mut question: Question = read(body, MAX_QUESTION_BYTES)?;
+        let mut question: Question = read(body, long_question)?;
         question.producer = query.producer()?;
         let answer = state.proxy.explain(&question)?;
         let text = query.text.map(|form| {
@@ -203,7 +215,7 @@ async fn diagnose(
         let DiagnoseRequest {
             error,
             mut question,
-        } = read(body, MAX_ERROR_BYTES)?;
+        } = read(body, long_error)?;
         question.producer = query.producer()?;
         question.check_record()?;
         let mut diagnosis = explain::diagnose(&error, &question).ok_or_else(|| Unanswered {
@@ -220,6 +232,21 @@ async fn diagnose(
                 Ok((answer, passes))
             },
         );
+        let topic = Question {
+            topic: question.topic,
+            ..Question::default()
+        };
+        let error = match &answer {
+            Ok(None) => state.proxy.explain(&topic).err(),
+            other => other.as_ref().err().cloned(),
+        };
+        if let Some(BadQuestion::UnknownTopic(topic)) = error {
+            let text = format!("The cluster has no topic {topic}.");
+            diagnosis.mistakes.push(Mistake {
+                field: "topic",
+                text,
+            });
+        }
         Ok(Json(DiagnoseResponse {
             diagnosis,
             answer_error: answer.as_ref().err().map(BadQuestion::to_string),

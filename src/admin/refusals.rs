@@ -1,12 +1,32 @@
-//! Describes a refusal for `/api/v1/refusals`.
+//! Describes the refusals for `/api/v1/refusals`.
 
 use serde::Serialize;
 use sizegate_advice::explain::client_name;
-use sizegate_telemetry::RefusalEntry;
+use sizegate_telemetry::{RefusalEntry, RefusalQuery, Refusals};
+
+/// The response of `/api/v1/refusals`.
+#[derive(Debug, Serialize)]
+pub(super) struct RefusalsView {
+    refusals: Vec<RefusalView>,
+    /// The latest refusal of each recent group that has none in `refusals`. Only a query without a filter has any.
+    earlier: Vec<RefusalView>,
+}
+
+impl RefusalsView {
+    pub(super) fn new(refusals: &Refusals, query: &RefusalQuery) -> Self {
+        let views =
+            |entries: Vec<RefusalEntry>| Vec::from_iter(entries.into_iter().map(RefusalView::from));
+        let earlier = (*query == RefusalQuery::default()).then(|| refusals.evicted());
+        Self {
+            earlier: views(earlier.unwrap_or_default()),
+            refusals: views(refusals.query(query)),
+        }
+    }
+}
 
 /// One refusal in `/api/v1/refusals`.
 #[derive(Debug, Serialize)]
-pub(super) struct RefusalView {
+struct RefusalView {
     #[serde(flatten)]
     refusal: RefusalEntry,
     /// The library or program that sent the batch, by the name that `explain` takes; `None` if it is unknown.

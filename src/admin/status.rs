@@ -36,6 +36,8 @@ pub struct StatusView {
     pub warnings: Vec<String>,
     /// The features that are off because the control plane cannot log in; `None` if all are on.
     pub degraded: Option<sizegate_cluster::Degradation>,
+    /// The failures of the object store and of side topics, newest first.
+    pub failures: Vec<FailureView>,
     /// The arguments that point a command at this proxy's configuration.
     pub command_arguments: String,
 }
@@ -69,4 +71,40 @@ pub struct ReloadView {
     pub error: Option<String>,
     /// The changed keys that take effect only after a restart.
     pub needs_restart: Vec<String>,
+}
+
+/// The kind of place to which sizegate moves large records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FailureKind {
+    /// An object store.
+    Store,
+    /// A side topic.
+    SideTopic,
+}
+
+/// The failed batches of one topic and client, or the failing requests of one store operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct FailureView {
+    /// The kind of the place that failed.
+    pub kind: FailureKind,
+    /// The store's address, or the side topic.
+    pub name: String,
+    /// The cause of the last failure.
+    pub cause: String,
+    /// The next step.
+    pub advice: String,
+    /// Whether nothing has succeeded since the last failure.
+    pub is_failing: bool,
+    /// Whether writes fail. Otherwise, reads do.
+    pub is_write: bool,
+    /// The topic of the batches; `None` for a store operation.
+    pub topic: Option<String>,
+    /// The client id of the batches; `None` for a store operation.
+    pub client_id: Option<String>,
+    /// The number of failed batches.
+    pub batches: u64,
+    /// The time of the last failure.
+    #[serde(serialize_with = "as_rfc3339")]
+    pub last_at: SystemTime,
 }

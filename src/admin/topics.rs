@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use serde::Serialize;
 use sizegate_policy::Limit;
 use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
-use sizegate_telemetry::{BatchCounts, GateCounts, LastSizes};
+use sizegate_telemetry::{BatchCounts, GateCounts, LargestSent, LastSizes};
 
 /// One topic in `/api/v1/topics`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -29,6 +29,8 @@ pub struct TopicView {
     pub last: Option<LastSizes>,
     /// The largest sizes since startup. `None` in the same cases as `batches`.
     pub largest: Option<serde_json::Map<String, serde_json::Value>>,
+    /// The largest record since startup, even if it was refused, diverted or offloaded. `None` if none was measured.
+    pub largest_sent: Option<LargestSent>,
     /// The gates at which a size was near or above the limit since startup.
     pub gates: Vec<GateCounts>,
     /// The gates whose largest size is only a lower bound.

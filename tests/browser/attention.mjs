@@ -40,7 +40,7 @@ await run({
 
   "the form takes a comma only as a thousands separator in a whole number of bytes": async (open) => {
     const page = await open({ hash: `#/explain?topic=${main}`, mayFail: true });
-    const value = page.getByLabel("Value", { exact: true });
+    const value = page.getByLabel("Value size", { exact: true });
     for (const text of ["1,5 MiB", "0,125 MiB", "1,500 KiB", "0,125", "1,5", "70,00", "7000,000", "1,000.5", ",", "_"]) {
       await value.fill(text);
       await value.press("Enter");

@@ -66,7 +66,7 @@ await run({
     writeFileSync(store, "");
     assert.ok(!await produce(scans, [100_000], "rdkafka", "retries=0"));
     await refresh(page);
-    const failing = attention(page).getByRole("listitem").filter({ hasText: "Object store put requests are failing" });
+    const failing = attention(page).getByRole("listitem").filter({ hasText: `The object store file://${store} is failing` });
     await failing.getByRole("link", { name: "Claim check" }).click();
     const put = page.getByRole("table", { name: "Object store operations" }).getByRole("row", { name: /^put/ });
     await put.getByText(/^failing/).waitFor();

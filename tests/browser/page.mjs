@@ -231,25 +231,25 @@ await run({
     await page.getByRole("link", { name: "Check a record size" }).click();
     const outcome = page.locator(".outcome");
     assert.equal(await page.getByLabel("Topic", { exact: true }).inputValue(), topic);
-    await page.getByLabel("Value", { exact: true }).fill("70000");
+    await page.getByLabel("Value size", { exact: true }).fill("70000");
     await page.getByRole("button", { name: "Explain" }).click();
     await outcome.getByText(/sizegate refuses it first/).waitFor();
     assert.match(await page.getByRole("row").filter({ hasText: "gate record" }).first().innerText(), /65,536/);
-    await page.getByLabel("Value", { exact: true }).fill("2 MiB");
-    await page.getByLabel("Value", { exact: true }).press("Enter");
+    await page.getByLabel("Value size", { exact: true }).fill("2 MiB");
+    await page.getByLabel("Value size", { exact: true }).press("Enter");
     await outcome.getByText(/The client refuses it first/).waitFor();
-    await page.getByLabel("Value", { exact: true }).fill("100");
-    await page.getByLabel("Value", { exact: true }).press("Enter");
+    await page.getByLabel("Value size", { exact: true }).fill("100");
+    await page.getByLabel("Value size", { exact: true }).press("Enter");
     await outcome.getByText(/No limit is exceeded/).waitFor();
-    await page.getByLabel("Value", { exact: true }).fill("many");
+    await page.getByLabel("Value size", { exact: true }).fill("many");
     await page.getByRole("button", { name: "Explain" }).click();
     await page.getByRole("alert").waitFor();
-    assert.equal(await page.getByLabel("Value", { exact: true }).getAttribute("aria-invalid"), "true");
+    assert.equal(await page.getByLabel("Value size", { exact: true }).getAttribute("aria-invalid"), "true");
     assert.equal(await page.evaluate(() => document.activeElement.id), "value_bytes");
     // A topic that offloads: the same record as a ticket.
     await page.getByLabel("Topic", { exact: true }).fill(loans);
-    await page.getByLabel("Value", { exact: true }).fill("100000");
-    await page.getByLabel("Value", { exact: true }).press("Enter");
+    await page.getByLabel("Value size", { exact: true }).fill("100000");
+    await page.getByLabel("Value size", { exact: true }).press("Enter");
     const sizes = page.getByRole("table", { name: "Sizes before and after offloading" });
     await sizes.waitFor();
     const [sent, ticket] = await sizes.getByRole("row").filter({ hasText: "value" }).getByRole("cell").allInnerTexts();
@@ -399,9 +399,10 @@ await run({
 
   "backticks in the server's messages are shown as code, and their content stays text": async (open) => {
     const page = await open();
+    const problem = { is_urgent: true, title: "Warning", text: "set `<b>bold</b>` or `none`", advice: "", items: [] };
     await page.route("**/api/v1/status?*", async (route) => {
       const response = await (await route.fetch()).json();
-      await route.fulfill({ json: { ...response, warnings: ["set `<b>bold</b>` or `none`"] } });
+      await route.fulfill({ json: { ...response, replicas: [{ ...response.replicas[0], problems: [problem] }] } });
     });
     await page.reload();
     const warning = page.getByRole("listitem").filter({ hasText: "Warning:" });
@@ -415,7 +416,7 @@ await run({
     await go(page, "#/explain");
     for (const name of [topic, main, loans]) {
       await page.getByLabel("Topic", { exact: true }).fill(name);
-      await page.getByLabel("Value", { exact: true }).fill("3 MiB");
+      await page.getByLabel("Value size", { exact: true }).fill("3 MiB");
       await page.getByRole("button", { name: "Explain" }).click();
       await page.locator(".outcome").waitFor();
       await assertNoBackticks(`explain ${name}`);

@@ -19,7 +19,7 @@ await run({
   "one topic, dark": async (open) => shot(await open({ hash: `#/topics/${topic}`, width: 1366, height: 1240, scheme: "dark" }), "page-topic-dark"),
   "explain": async (open) => {
     const page = await open({ hash: `#/explain?topic=${topic}`, width: 1366, height: 1240 });
-    await page.getByLabel("Value", { exact: true }).fill("70000");
+    await page.getByLabel("Value size", { exact: true }).fill("70000");
     await page.getByRole("button", { name: "Explain" }).click();
     await page.locator(".result:focus").waitFor();
     await page.evaluate(() => scrollTo(0, 0));

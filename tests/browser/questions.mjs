@@ -26,13 +26,13 @@ async function assertRejected(page, label, words) {
 await run({
   "a size that the command refuses gets its reason, and no verdict": async (open) => {
     const page = await open({ hash: `#/explain?topic=${strict}`, mayFail: true });
-    for (const [value, words] of [["200.000", /^Value: not a size .* must be a whole number/], ["1m", /did you mean 1MiB or 1MB\?$/],
-      ["1,5 MiB", /write decimals with a point/], ["-1", /not a size/], ["3GiB", /^Value exceeds /]]) {
-      await submit(page, { Value: value });
-      await assertRejected(page, "Value", words);
+    for (const [value, words] of [["200.000", /^Value size: not a size .* must be a whole number/], ["1m", /did you mean 1MiB or 1MB\?$/],
+      ["1,5 MiB", /write decimals with a point/], ["-1", /not a size/], ["3GiB", /^Value size exceeds /]]) {
+      await submit(page, { "Value size": value });
+      await assertRejected(page, "Value size", words);
     }
     for (const records of ["1.5", "1KiB", "5000000000"]) {
-      await submit(page, { Value: "200", "Records in the batch": records });
+      await submit(page, { "Value size": "200", "Records in the batch": records });
       await assertRejected(page, "Records in the batch", "Records in the batch: not a whole number of at most 4,294,967,295.");
     }
     await submit(page, { "Records in the batch": "0" });
@@ -50,27 +50,27 @@ await run({
     const page = await open({ hash: `#/explain?topic=${strict}` });
     assert.equal(await verdict(page, "No sizes were entered").getAttribute("class"), "outcome ");
     for (const [value, bytes] of [["200", "200"], ["60,000", "60,000"], ["1.5 KiB", "1,536"], ["50_000", "50,000"], ["2kB", "2,000"]]) {
-      await submit(page, { Value: value });
+      await submit(page, { "Value size": value });
       assert.equal(await verdict(page, `accepts the record (value ${bytes} bytes)`).getAttribute("class"), "outcome fine");
     }
-    await submit(page, { Topic: watched, Value: "100000" });
+    await submit(page, { Topic: watched, "Value size": "100000" });
     assert.equal(await verdict(page, "forwards the record").getAttribute("class"), "outcome near");
   },
 
   "Back, another link and a reload each show their own answer": async (open) => {
     const page = await open({ hash: "#/explain" });
-    await submit(page, { Topic: strict, Value: "70000" });
+    await submit(page, { Topic: strict, "Value size": "70000" });
     await verdict(page, "sizegate refuses it first").waitFor();
-    await submit(page, { Topic: watched, Value: "300" });
+    await submit(page, { Topic: watched, "Value size": "300" });
     await verdict(page, `${watched} accepts`).waitFor();
     await page.goBack();
     await verdict(page, "sizegate refuses it first").waitFor();
-    assert.deepEqual([await field(page, "Topic").inputValue(), await field(page, "Value").inputValue()], [strict, "70000"]);
+    assert.deepEqual([await field(page, "Topic").inputValue(), await field(page, "Value size").inputValue()], [strict, "70000"]);
     await page.reload();
     await verdict(page, "sizegate refuses it first").waitFor();
     await go(page, `#/explain?topic=${logs}&key_bytes=7`);
     await verdict(page, `${logs} accepts the record (key 7 bytes)`).waitFor();
-    assert.equal(await field(page, "Value").inputValue(), "");
+    assert.equal(await field(page, "Value size").inputValue(), "");
     await page.getByRole("link", { name: "Explain", exact: true }).click();
     await page.locator(".outcome").waitFor({ state: "detached" });
     assert.equal(await field(page, "Topic").inputValue(), "");
@@ -79,10 +79,10 @@ await run({
   "an answer is hidden while the form holds another question": async (open) => {
     const page = await open({ hash: `#/explain?topic=${strict}&value_bytes=200` });
     await verdict(page, "accepts").waitFor();
-    await field(page, "Value").fill("200000");
+    await field(page, "Value size").fill("200000");
     await page.getByText("The form has changed.").waitFor();
     assert.equal(await page.locator(".outcome").isVisible(), false);
-    await field(page, "Value").fill("200");
+    await field(page, "Value size").fill("200");
     await verdict(page, "accepts").waitFor();
   },
 
@@ -91,10 +91,10 @@ await run({
     let hold;
     const held = new Promise((resolve) => { hold = resolve; });
     await page.route("**/api/v1/explain?*", (route) => hold(route), { times: 1 });
-    await submit(page, { Topic: strict, Value: "200" });
+    await submit(page, { Topic: strict, "Value size": "200" });
     const slow = await held;
     await page.getByText("Checking…").waitFor();
-    await submit(page, { Value: "70000" });
+    await submit(page, { "Value size": "70000" });
     await verdict(page, "sizegate refuses it first").waitFor();
     await Promise.all([page.waitForEvent("requestfinished", (request) => request === slow.request()), slow.continue()]);
     await page.evaluate(() => fetch("/livez"));
@@ -104,7 +104,7 @@ await run({
   "the answer comes into view and gets the focus": async (open) => {
     for (const [width, height] of [[1280, 800], [375, 667]]) {
       const page = await open({ hash: "#/explain", width, height });
-      await submit(page, { Topic: strict, Value: "70000" });
+      await submit(page, { Topic: strict, "Value size": "70000" });
       await untilFocusedOnScreen(answer(page));
       const { y } = await verdict(page, "refuses").boundingBox();
       assert.ok(y < height / 2, `the verdict is at ${y}`);
@@ -117,7 +117,7 @@ await run({
     assert.ok(await produce(logs, [200_000]));
     assert.ok(!await produce(logs, [200_000], "rdkafka", "enable.idempotence=true"));
     const page = await open({ hash: "#/explain" });
-    await submit(page, { Topic: logs, Value: "200000" });
+    await submit(page, { Topic: logs, "Value size": "200000" });
     assert.doesNotMatch(await text(verdict(page, "assumed to be idempotent, as java is by default")), /--/);
     for (const [library, idempotence, clientId, words] of [
       ["librdkafka", "", "", `written to ${side}`],
@@ -149,7 +149,7 @@ await run({
   "a cut network gets a plain message, and the next attempt an answer": async (open) => {
     const page = await open({ hash: "#/explain", mayFail: true });
     await page.context().setOffline(true);
-    await submit(page, { Topic: strict, Value: "200" });
+    await submit(page, { Topic: strict, "Value size": "200" });
     assert.equal(await text(page.locator(".outcome")), "sizegate cannot be reached; check your network connection.");
     await page.context().setOffline(false);
     await submit(page);

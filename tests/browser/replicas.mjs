@@ -70,13 +70,14 @@ await run(phase === "fallback" ? withoutFallback : phase === "token" ? withToken
     const page = await open();
     await page.route("**/api/v1/status?peers=1", async (route) => {
       const json = await (await route.fetch()).json();
-      json.warnings.push("the cluster id changed");
-      json.replicas[1].warnings.push("it changed there too");
+      for (const [i, text] of ["the cluster id changed", "it changed there too"].entries()) {
+        json.replicas[i].problems.push({ is_urgent: true, title: "Warning", text, advice: "", items: [] });
+      }
       await route.fulfill({ json });
     });
     await page.reload();
     await attention(page).getByText("Warning: the cluster id changed").waitFor();
-    await attention(page).getByText("reports a warning: it changed there too").waitFor();
+    await attention(page).getByText(/Warning: it changed there too\. replica /).waitFor();
   },
 
   "the replicas are listed, on a phone too": async (open) => {

@@ -37,7 +37,7 @@ mod text;
 pub use answer::{Answer, answer};
 pub use changes::Change;
 pub use checks::{Check, CheckOutcome, LIBRDKAFKA_RECEIVE_BYTES, Party};
-pub use diagnosis::{By, Cause, Diagnosis, Missing, NOT_RECOGNISED, diagnose};
+pub use diagnosis::{By, Cause, Diagnosis, Missing, Mistake, NOT_RECOGNISED, diagnose};
 pub use limits::{Candidate, CandidateRole, GateLimit};
 pub use question::{BadQuestion, Producer, Question, SizeBasis, client_name, client_names};
 pub use record::EstimatedRecord;

@@ -26,6 +26,16 @@ pub fn grouped(n: u64) -> String {
     s
 }
 
+/// Removes the thousands separators from a number as sizegate prints it. Any other comma stays.
+pub fn ungrouped(text: &str) -> String {
+    let digits = text.replace(',', "");
+    if digits.parse().is_ok_and(|number| grouped(number) == text) {
+        digits
+    } else {
+        text.to_owned()
+    }
+}
+
 /// Formats a count with its noun, which is given in the singular: `1 record`, `1,204 records`, `0 batches`.
 pub fn counted(n: u64, singular: &str) -> String {
     format!("{} {}", grouped(n), pluralize(n, singular))

@@ -11,6 +11,7 @@
  * @typedef {object} Position
  * @property {number} top The scroll offset.
  * @property {string | null} href The target of the link that has the focus.
+ * @property {number} [offset] The link's distance from the top of the screen.
  * @property {number} nth The link's index among the view's links with that target.
  */
 
@@ -57,7 +58,7 @@ export function savePosition() {
   clearTimeout(timer);
   const href = document.activeElement?.getAttribute("href") ?? null;
   const nth = linksTo(href).findIndex((link) => link === document.activeElement);
-  history.replaceState({ top: scrollY, href, nth }, "");
+  history.replaceState({ top: scrollY, href, nth, offset: linksTo(href)[nth]?.getBoundingClientRect().top }, "");
 }
 
 /**
@@ -73,9 +74,12 @@ export function savedPosition() {
  * @param {Position} position
  * @returns {void}
  */
-export function restorePosition({ top, href, nth }) {
-  linksTo(href)[nth]?.focus({ preventScroll: true });
-  scrollTo(0, top);
+export function restorePosition({ top, href, nth, offset }) {
+  const link = linksTo(href)[nth];
+  link?.focus({ preventScroll: true });
+  // The content above the link may have grown.
+  if (link && offset !== undefined) scrollBy(0, link.getBoundingClientRect().top - offset);
+  else scrollTo(0, top);
 }
 
 // The browser would restore the position before the view has its data.

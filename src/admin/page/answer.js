@@ -36,6 +36,7 @@ import { number, sentence } from "./words.js";
  * @property {string} [safest]
  * @property {{ by: string, text: string, change: Change | null }[]} causes
  * @property {string[]} missing
+ * @property {{ text: string }[]} [mistakes]
  * @property {{ topic: string, max_request_size: number | null }} question
  * @property {Answer | null} answer
  * @property {string} [answer_error]
@@ -66,7 +67,7 @@ const pasted = ({ text, paste }) => [el("p", {}, prose(text)), paste ? [el("pre"
  * @param {Diagnosis} diagnosis
  * @returns {unknown[]}
  */
-export function diagnosed({ verdict, refused_by: party, safest, causes, missing, question, answer, answer_error: error }) {
+export function diagnosed({ verdict, refused_by: party, safest, causes, missing, mistakes = [], question, answer, answer_error: error }) {
   const { topic } = question;
   const isOpen = !party && causes.some((cause) => cause.by === "sizegate");
   // The answer has its own changes, but it assumes a producer's default limit if the message does not give the real one.
@@ -80,6 +81,7 @@ export function diagnosed({ verdict, refused_by: party, safest, causes, missing,
       el("ul", { class: causes.length > 1 ? "" : "plain" },
         causes.map(({ text, change }) => el("li", {}, el("p", {}, prose(text)), change && showsChanges ? pasted(change) : null))),
       missing.length ? el("p", {}, `The message does not give the ${missing.join(" or the ")}. Add what you know above.`) : null),
+    mistakes.length && !error ? el("div", { class: "outcome near" }, mistakes.map(({ text }) => el("p", {}, text))) : null,
     error ? failed(error) : null,
     answer ? [el("h2", {}, "With the current settings"), explained(answer)] : null,
   ];

@@ -2,7 +2,8 @@
 
 import { el, link, table, topicLink } from "./dom.js";
 import { copyable } from "./copy.js";
-import { whose } from "./replicas.js";
+import { failedBatches } from "./failures.js";
+import { none, whose } from "./replicas.js";
 import { ago, count, number, size } from "./words.js";
 
 export const label = "Claim check";
@@ -18,30 +19,26 @@ const DAY_S = 86_400;
 const sum = (counts) => Object.values(counts).reduce((all, n) => all + n, 0);
 const byClass = (counts) => Object.entries(counts).map(([word, n]) => `${number(n)} ${word === "there" ? "already stored" : word}`).join(", ");
 const fellBack = (claims) => claims.topics.filter((topic) => sum(topic.fallback_records) > 0);
-const failing = (claims) => claims.store.filter((operation) => operation.failing);
 const lasting = (seconds) => ago(seconds).replace(" ago", "").replace("just now", "under 1 s");
 
 /** What of it needs attention: class, what it is, words. */
 export function troubles({ claims }) {
   if (!claims) return [];
   const found = [];
-  const more = () => [" ", link("claims", {}, "Claim check")];
+  const more = (row) => [" For the commands to run, see ", link("claims", {}, "Claim check"), ".", whose(row)];
   if (claims.held.length) {
     const [longest] = claims.held;
     // Consumers may wait at several offsets of one.
     const partitions = new Set(claims.held.map((held) => `${held.topic} ${held.partition}`)).size;
     found.push(["over", el("strong", {}, `${count(partitions, "partition")} ${partitions === 1 ? "is" : "are"} blocked by a value that cannot be read. `),
-      `Longest wait: ${lasting(longest.seconds)}, on ${longest.topic}-${longest.partition} at offset ${number(longest.offset)}.`, more()]);
-  }
-  for (const { operation, failing: why, failing_seconds: since, failed_age_seconds: last } of failing(claims)) {
-    found.push(["over", el("strong", {}, `Object store ${operation} requests are failing `), `(${why}). The failures have lasted ${lasting(since)}, most recently ${ago(last)}.`, more()]);
+      `Longest wait: ${lasting(longest.seconds)}, on ${longest.topic}-${longest.partition} at offset ${number(longest.offset)}.`, more(longest)]);
   }
   for (const topic of fellBack(claims).filter((topic) => (topic.fallback_age_seconds ?? DAY_S) < DAY_S)) {
     found.push(["over", el("strong", {}, `${count(sum(topic.fallback_records), "record")} from ${topic.topic} went to the fallback topic `),
-      `(${byClass(topic.fallback_records)}), most recently ${ago(topic.fallback_age_seconds)}.`, more()]);
+      `(${byClass(topic.fallback_records)}), most recently ${ago(topic.fallback_age_seconds)}.`, more(topic)]);
   }
   for (const topic of claims.topics.filter((topic) => topic.fallback_failures > 0 && claims.held.some((held) => held.topic === topic.topic))) {
-    found.push(["over", el("strong", {}, `Writes to the fallback topic for ${topic.topic} are failing. `), `${count(topic.fallback_failures, "attempt")} failed. Consumers are blocked until a write succeeds.`, more()]);
+    found.push(["over", el("strong", {}, `Writes to the fallback topic for ${topic.topic} are failing. `), `${count(topic.fallback_failures, "attempt")} failed. Consumers are blocked until a write succeeds.`, more(topic)]);
   }
   for (const topic of (claims.short_retention_topics ?? []).slice(0, 3)) {
     found.push(["over", el("strong", {}, `${topic} can keep records for longer than the store keeps objects. `),
@@ -61,10 +58,11 @@ export function body({ claims, state }) {
   // The commands must find the proxy's configuration wherever they are pasted on its host.
   const command = (words) => copyable(`sizegate claim ${words} ${state.status?.command_arguments ?? ""}`.trim());
   if (!claims.topics.length && !claims.store.length) {
-    return el("p", { class: "empty" }, "No values have been offloaded or redeemed since startup.");
+    return none("No values have been offloaded or redeemed since startup.");
   }
   return [
     saved(claims),
+    failedBatches(state.failures.filter(({ kind }) => kind === "store")),
     section("topics", "By topic", "Offloaded values by topic", topics(claims), "No values have been offloaded or redeemed."),
     section("held", "Blocked partitions", "Blocked partitions", held(claims, command), "No consumer is waiting for a value."),
     section("fallback", "Fallback topics", "Records sent to fallback topics", fallback(claims, command), "No records have been sent to a fallback topic."),
@@ -72,10 +70,10 @@ export function body({ claims, state }) {
   ];
 }
 
-function section(id, heading, caption, [heads, rows], none) {
+function section(id, heading, caption, [heads, rows], words) {
   return el("section", { "aria-labelledby": `h-${id}` },
     el("h2", { id: `h-${id}` }, heading),
-    rows.length ? table(caption, heads, rows) : el("p", { class: "empty" }, none));
+    rows.length ? table(caption, heads, rows) : none(words));
 }
 
 function saved(claims) {

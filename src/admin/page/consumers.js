@@ -1,6 +1,6 @@
 // What large batches do to consumers: those that do not get past one, and batches larger than was asked for.
 
-import { clientLink } from "./clients.js";
+import { senderLink } from "./clients.js";
 import { el, prose } from "./dom.js";
 import { section } from "./lingering.js";
 import { number, size } from "./words.js";
@@ -12,7 +12,7 @@ export const asks = () => ({ fetch: "fetch" });
 export const stuck = (seen) => seen?.stuck ?? [];
 
 export const stuckLine = (seen) =>
-  [clientLink(seen.client_id), ` (${seen.software || "unknown library"}) fetched the same ${size(seen.batch_bytes)} batch ${number(seen.served)} times (partition ${seen.partition}, offset ${number(seen.offset)}). `,
+  [senderLink(seen.client_id), ` (${seen.software || "unknown library"}) fetched the same ${size(seen.batch_bytes)} batch ${number(seen.served)} times (partition ${seen.partition}, offset ${number(seen.offset)}). `,
     el("span", { class: "quiet" }, prose(seen.note))];
 
 export function body({ fetch }) {

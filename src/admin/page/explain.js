@@ -5,17 +5,21 @@
 import { diagnosed, explained, failed } from "./answer.js";
 import { Failure } from "./ask.js";
 import { el } from "./dom.js";
-import { values } from "./fields.js";
-import { markField, questionForm, send } from "./question.js";
+import { failedBatches } from "./failures.js";
+import { fill, values } from "./fields.js";
+import { markFields, questionForm, send } from "./question.js";
 
 export const label = "Explain";
 /** @returns {string} */
 export const title = () => "Explain";
 /**
- * Nothing on this tab is refreshed.
- * @returns {unknown[]}
+ * Returns the topic's failing writes on any replica. The answer comes from only one.
+ * @param {{ state: { failures: import("./failures.js").Failure[] } }} data
+ * @param {{ params: URLSearchParams }} place
+ * @returns {Element | null}
  */
-export const body = () => [];
+export const body = ({ state }, { params }) =>
+  failedBatches(state.failures.filter((failure) => failure.is_failing && failure.topic === params.get("topic")));
 
 /**
  * The tab's elements, and the question in the address.
@@ -32,6 +36,7 @@ export function toolbar({ submit }) {
   const form = questionForm(status);
   tab = { form, status, result: el("section", { class: "result", "aria-label": "Answer", tabindex: -1 }), asked: null };
   form.addEventListener("input", showState);
+  form.querySelector("#error")?.addEventListener("paste", forgetQuestion);
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     submit(values(form));
@@ -39,6 +44,16 @@ export function toolbar({ submit }) {
   return el("div", {},
     el("p", { class: "facts above" }, "Check whether the client, sizegate or the broker would refuse a record of a given size. No record is produced."),
     form, tab.result);
+}
+
+/**
+ * Clears the fields that are left from the answered question, because a pasted error starts a new one.
+ * @returns {void}
+ */
+function forgetQuestion() {
+  const typed = Object.entries(values(tab.form)).filter(([name, value]) => value !== tab.asked?.[name]);
+  if (tab.asked) fill(tab.form, new URLSearchParams(typed));
+  markFields(tab.form, null);
 }
 
 /** @returns {boolean} */
@@ -61,7 +76,7 @@ export async function follow({ isSubmitted }) {
   const question = values(form);
   const asked = isSubmitted || question.topic || question.error ? question : null;
   tab.asked = asked;
-  markField(form, null);
+  markFields(form, null);
   result.replaceChildren();
   result.ariaBusy = asked && "true";
   showState();
@@ -70,7 +85,7 @@ export async function follow({ isSubmitted }) {
   if (tab.asked !== asked) return null;
   result.ariaBusy = null;
   showState();
-  const wrong = isEdited() ? null : markField(form, response);
+  const wrong = isEdited() ? null : markFields(form, response);
   if (wrong) return wrong;
   const content = response instanceof Failure ? failed(response.message) : asked.error ? diagnosed(response) : explained(response);
   result.append(el("div", {}, content));

@@ -1,8 +1,8 @@
 // Records that wait in their producer for nothing (KAFKA-21068).
 
-import { clientLink } from "./clients.js";
+import { senderLink } from "./clients.js";
 import { el, link, prose, table } from "./dom.js";
-import { whose } from "./replicas.js";
+import { none, whose } from "./replicas.js";
 import { ago, count, number, size } from "./words.js";
 
 export const label = "Lingering";
@@ -14,7 +14,7 @@ export const suspects = (seen) => seen?.lingering ?? [];
 const seconds = (suspect) => `${Number(suspect.linger_seconds.toPrecision(2))} s`;
 
 export const suspectLine = (suspect) =>
-  [clientLink(suspect.client_id), ` (${suspect.software || "unknown library"}): a ${size(suspect.batch_bytes)} batch appears to have waited about ${seconds(suspect)} in the producer. `,
+  [senderLink(suspect.client_id), ` (${suspect.software || "unknown library"}): a ${size(suspect.batch_bytes)} batch appears to have waited about ${seconds(suspect)} in the producer. `,
     el("span", { class: "quiet" }, prose(suspect.suggestion))];
 
 export function body({ lingering }) {
@@ -35,12 +35,12 @@ export function body({ lingering }) {
 }
 
 /** What was seen of clients, a row for each, with the advice that goes with it. */
-export function section(id, heading, all, none, heads, numbers, advice) {
+export function section(id, heading, all, words, heads, numbers, advice) {
   const rows = all.map((seen) => ({
     key: `${seen.topic} ${seen.partition ?? ""} ${seen.client_id} ${seen.software} ${seen.setting ?? ""} ${seen.replica ?? ""}`,
     cells: [
       link(`topics/${encodeURIComponent(seen.topic)}`, { class: "name" }, seen.topic, "partition" in seen ? `-${seen.partition}` : ""),
-      [clientLink(seen.client_id), el("span", { class: "quiet block" }, seen.software || "unknown library", ` · ${seen.address}`), whose(seen)],
+      [senderLink(seen.client_id), el("span", { class: "quiet block" }, seen.software || "unknown library", ` · ${seen.address}`), whose(seen)],
       ...numbers(seen),
       [`${count(seen.count, "time")}`, el("span", { class: "quiet block" }, ago((Date.now() - new Date(seen.last_at)) / 1000))],
     ],
@@ -50,5 +50,5 @@ export function section(id, heading, all, none, heads, numbers, advice) {
     el("h2", { id: `h-${id}` }, heading),
     rows.length
       ? [texts.map((text) => el("p", { class: "facts above" }, prose(text))), table(heading, heads, rows)]
-      : el("p", { class: "empty" }, none));
+      : none(words));
 }

@@ -49,6 +49,8 @@ const NAVIGATION = {
     history.replaceState(history.state, "", `#/${address(current.section, choices)}`);
     current.params = place().params;
     paint();
+    // The alerts can push the result off the screen.
+    if (current.region.getBoundingClientRect().top > innerHeight / 2) current.toolbar.scrollIntoView();
   },
   /** Opens the view with these choices, so that Back returns to the previous ones. */
   submit(choices) {
@@ -136,19 +138,20 @@ function paintState(state) {
   show($("mode"), status?.mode === "observe" ? "observing" : status ? "enforcing" : "");
   $("mode").dataset.mode = status?.mode ?? "";
   replicas.tellWhose(state);
+  clients.noteRefusedClients(state);
   show($("instance"), status?.instance ?? "", (status?.replicas?.length ?? 0) > 1 ? ` and ${status.replicas.length - 1} more` : "");
   show($("summary"), summary(state));
   const [items, refused] = [attention(state), refusedNow(state)];
   alertCount = items.length + now(state.recent).length;
   const isUrgent = items.some((item) => item.className === "over") || state.badges.refusals?.kind === "over";
-  show($("attention-link"), link("topics", { class: isUrgent ? "overtext" : "neartext" }, `View ${count(alertCount, "alert")}`));
+  show($("attention-link"), link("topics?at=alerts", { class: isUrgent ? "overtext" : "neartext" }, `View ${count(alertCount, "alert")}`));
   placeAttention();
   // What is broken, what was refused, what will be a matter of time.
   const list = (kind) => el("ul", { "data-key": kind }, items.filter((item) => item.className === kind));
   show($("attention"), items.length || refused ? [el("h2", {}, "Needs attention"), list("over"), refused, list("near")] : []);
   const stale = staleLines(loaded);
   show($("stale"), stale);
-  show($("updated"), stale.length ? "Out of date" : `Updated ${clock(Date.now())}`);
+  show($("updated"), [...loaded.values()].some(({ failure }) => failure) ? "Out of date" : stale.length ? "Incomplete" : `Updated ${clock(Date.now())}`);
   $("pause").hidden = false;
   lastState = state;
   sections(state);

@@ -8,10 +8,10 @@ import { sentence } from "./words.js";
 
 /** The name, label and hint of each of the record's fields. */
 const RECORD = /** @type {const} */ ([
-  ["value_bytes", "Value", "Such as 70000, 64KiB or 1.5 MiB"],
-  ["key_bytes", "Key", "Default: no key"],
-  ["headers_bytes", "Headers", "Total of all names and values"],
-  ["compressed_bytes", "Compressed batch", "Leave empty if uncompressed"],
+  ["value_bytes", "Value size", "Such as 70000, 64KiB or 1.5 MiB"],
+  ["key_bytes", "Key size", "Default: no key"],
+  ["headers_bytes", "Headers size", "Total of all names and values"],
+  ["compressed_bytes", "Compressed batch size", "Leave empty if uncompressed"],
   ["records", "Records in the batch", "Default: 1"],
 ]);
 
@@ -41,12 +41,12 @@ export function questionForm(status) {
     group("Record", RECORD.map(([name, label, hint]) => labelled(label, input(name), { hint }))),
     group("Producer",
       labelled("Client library", select("client", { "": "Automatic", ...Object.fromEntries(clients.map((name) => [name, name])) }),
-        { hint: "From the error or the client ID, otherwise java" }),
+        { hint: "From the error, the software or the client ID, otherwise java" }),
       labelled("Idempotence", select("idempotent", { "": "Default", true: "On", false: "Off" }), { hint: "Decides whether a record can be diverted" }),
       labelled("max.request.size", input("max_request_size"), { hint: "Or the library’s equivalent" }),
       labelled("Client ID", input("client_id"), { hint: "The producer’s client.id" }),
       labelled("Principal", input("principal"), { hint: "For rules that name users" }),
-      labelled("Software", input("software"), { hint: "Name/version, for rules that name it" })),
+      labelled("Software", input("software"), { hint: "Name/version, such as librdkafka/2.0.2" })),
     el("p", { class: "wide" }, el("button", { type: "submit", class: "primary" }, "Explain"), status));
 }
 
@@ -62,22 +62,34 @@ export function send({ error, topic, idempotent, principal, software, ...rest })
 }
 
 /**
- * Shows a failure at the field that it blames, and clears the previous one.
+ * Shows a failure, or a diagnosis's mistakes, at the fields that they blame. Clears the previous marks.
  * @param {Element} form
- * @param {unknown} response
- * @returns {Element | null} The field, or null if the response blames none.
+ * @param {Failure | { mistakes?: { field: string, text: string }[] } | null} response
+ * @returns {Element | null} The field that a failure blames.
  */
-export function markField(form, response) {
-  form.querySelector("#wrong")?.remove();
-  const previous = form.querySelector("[aria-invalid]");
-  for (const name of ["aria-invalid", "aria-errormessage"]) previous?.removeAttribute(name);
-  if (!(response instanceof Failure) || !response.field) return null;
-  const field = form.querySelector(`#${CSS.escape(response.field)}`);
+export function markFields(form, response) {
+  for (const note of form.querySelectorAll(".wrong")) note.remove();
+  for (const field of form.querySelectorAll("[aria-invalid]")) {
+    for (const name of ["aria-invalid", "aria-errormessage"]) field.removeAttribute(name);
+  }
+  if (response instanceof Failure) return response.field ? mark(form, response.field, response.message) : null;
+  for (const { field, text } of response?.mistakes ?? []) mark(form, field, text);
+  return null;
+}
+
+/**
+ * @param {Element} form
+ * @param {string} name
+ * @param {string} text
+ * @returns {Element | null} The field, if the form has it.
+ */
+function mark(form, name, text) {
+  const field = form.querySelector(`#${CSS.escape(name)}`);
   if (!field) return null;
   const label = form.querySelector(`label[for=${field.id}]`)?.textContent ?? "";
-  const message = response.message.startsWith(field.id) ? label + response.message.slice(field.id.length) : response.message;
+  const message = text.startsWith(field.id) ? label + text.slice(field.id.length) : text;
   field.setAttribute("aria-invalid", "true");
-  field.setAttribute("aria-errormessage", "wrong");
-  field.after(el("span", { id: "wrong", class: "wrong", role: "alert" }, prose(sentence(message))));
+  field.setAttribute("aria-errormessage", `wrong-${name}`);
+  field.after(el("span", { id: `wrong-${name}`, class: "wrong", role: "alert" }, prose(sentence(message))));
   return field;
 }

@@ -4,9 +4,10 @@ import { address } from "./address.js";
 import { clientLink } from "./clients.js";
 import { addressOf, copyButton } from "./copy.js";
 import { el, link, linked, prose } from "./dom.js";
+import { failedBatches } from "./failures.js";
 import { filters, input, labelled, select } from "./fields.js";
 import { recentTable } from "./recent.js";
-import { whose } from "./replicas.js";
+import { none, whose } from "./replicas.js";
 import { GATES, ago, clock, count, errorText, isInvalidTicket, number } from "./words.js";
 
 export const label = "Refusals";
@@ -29,19 +30,24 @@ export function follow({ params, before, region }) {
   return shownCount(params) > shownCount(before) ? region.querySelectorAll("article")[shownCount(before)] : region.querySelector("[role=status]");
 }
 
-export function body({ refusals: { refusals }, state }, { params }) {
+export function body({ refusals: response, state }, { params }) {
   const choices = { topic: params.get("topic"), client: params.get("client"), gate: params.get("gate") };
+  // A message has its ID as `id=280734`, in brackets.
+  const words = (choices.topic ?? "").toLowerCase().replace(/^id[= ]|\]$/g, "");
   const matches = (refusal) => (!choices.gate || refusal.gate === choices.gate) && (!choices.client || refusal.client_id === choices.client)
-    && speaksOf(refusal, (choices.topic ?? "").toLowerCase());
+    && speaksOf(refusal, words);
+  const key = address("refusals", choices);
+  const refusals = steady([...response.refusals, ...response.earlier], key);
   const found = refusals.filter(matches);
+  const failed = failedBatches(state.failures.filter(matches));
   const shown = shownCount(params);
+  const total = found.length === refusals.length ? count(found.length, "refusal") : `${number(found.length)} of ${count(refusals.length, "refusal")}`;
   return [
-    el("p", { role: "status", class: "quiet", tabindex: -1 },
-      found.length === refusals.length ? count(found.length, "refusal") : `${number(found.length)} of ${count(refusals.length, "refusal")}`,
-      ", newest first"),
+    el("p", { role: "status", class: "quiet", tabindex: -1 }, failed && !found.length ? "Only failed writes match" : `${total}, newest first`),
+    failed,
     recentTable(state.recent, matches),
-    found.length ? el("h2", {}, "Details") : el("p", { class: "empty" }, refusals.length ? "None of the stored refusals matches." : "No refusals since startup."),
-    cards(found.slice(0, shown), address("refusals", choices)),
+    found.length ? el("h2", {}, "Details") : failed ? null : none(refusals.length ? "None of the stored refusals matches." : "No refusals since startup."),
+    cards(found.slice(0, shown), key),
     found.length > shown ? el("p", {}, link(address("refusals", { ...choices, shown: shown + MORE }), { class: "button" }, "Show more")) : null,
   ];
 }
@@ -61,6 +67,26 @@ const placeOf = ({ topic, partition }) => (partition >= 0 ? `${topic}-${partitio
  * @returns {Element}
  */
 export const cards = (refusals, key) => el("ol", { class: "refusals", "data-key": key, "data-retains": true }, refusals.map(entry));
+
+/** The refusals last shown in the most recent lists, by key. */
+const lists = new Map();
+const MAX_LISTS = 10;
+
+/**
+ * Returns `refusals`, or the earlier ones if the reader has scrolled into the list with this key, or is returning to it.
+ * @param {object[]} refusals
+ * @param {string} key
+ * @returns {object[]}
+ */
+export function steady(refusals, key) {
+  const list = [...document.querySelectorAll("ol.refusals")].find(({ dataset }) => dataset.key === key);
+  const isReading = list ? list.getBoundingClientRect().top < 0 : history.state?.top > 0;
+  const shown = (isReading && lists.get(key)) || refusals;
+  lists.delete(key);
+  lists.set(key, shown);
+  if (lists.size > MAX_LISTS) lists.delete(lists.keys().next().value);
+  return shown;
+}
 
 /** Returns the address of the Explain tab for a refusal's own message and sender. */
 const explanationOf = ({ text, error_code: code, topic, client, client_id, principal, software }) =>

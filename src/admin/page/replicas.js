@@ -1,6 +1,6 @@
 // The replicas that are shown together (`admin.peers`), and which of them did not answer.
 
-import { el, prose, table } from "./dom.js";
+import { el, link, prose, table } from "./dom.js";
 import { ago, number, size } from "./words.js";
 
 export const label = "Replicas";
@@ -11,9 +11,19 @@ export const asks = () => ({ status: "status" });
 export const areThere = (state) => (state.status?.replicas?.length ?? 0) > 1;
 /** Whether rows say whose they are. */
 let areMany = false;
+/** Whether a replica's data is missing. */
+let isIncomplete = false;
 export const tellWhose = (state) => {
   areMany = areThere(state);
+  isIncomplete = state.status?.replicas?.some((replica) => replica.error) ?? false;
 };
+
+/**
+ * Says that a list is empty, which holds only for the replicas that answer.
+ * @param {string} words
+ * @returns {Element}
+ */
+export const none = (words) => el("p", { class: "empty" }, words, isIncomplete ? " That is unknown for the replicas that are not responding." : null);
 
 /** Which replicas a row comes from; nothing where there is only one. */
 export function whose(row) {
@@ -30,15 +40,11 @@ export function troubles({ status }) {
     const name = el("bdi", {}, replica.instance);
     if (replica.error) {
       const where = replica.address === replica.instance ? "" : ` (${replica.address})`;
-      found.push(["over", el("strong", {}, "Replica ", name, `${where} is not responding: `), prose(replica.error), ". The page shows data from the other replicas only."]);
+      found.push(["over", el("strong", {}, "Replica ", name, `${where} is not responding: `), prose(replica.error), ". The page shows data from the other replicas only. ", prose(replica.advice ?? "")]);
       continue;
     }
-    for (const why of replica.why_not_ready ?? []) found.push(["over", el("strong", {}, "Replica ", name, " is not ready: "), prose(why)]);
-    for (const warning of replica.warnings ?? []) found.push(["over", el("strong", {}, "Replica ", name, " reports a warning: "), prose(warning)]);
-    if (replica.control_plane?.is_up === false) found.push(["over", el("strong", {}, "Replica ", name, " cannot read topics and limits. "), prose(replica.control_plane.error ?? "")]);
-    if (replica.reload?.error) found.push(["over", el("strong", {}, "Replica ", name, " failed to reload its configuration. "), "The last valid configuration remains in effect.", el("pre", {}, prose(replica.reload.error))]);
-    if (own && replica.mode && replica.mode !== own.mode) found.push(["near", el("strong", {}, "Replicas differ: "), name, ` is in ${replica.mode} mode, but this replica is in ${own.mode} mode.`]);
-    if (own && replica.version && replica.version !== own.version) found.push(["near", el("strong", {}, "Replicas differ: "), name, ` runs ${replica.version}, but this replica runs ${own.version}.`]);
+    if (own && replica.mode && replica.mode !== own.mode) found.push(["near", el("strong", {}, "Replicas differ: "), name, ` is in ${replica.mode} mode, but this replica is in ${own.mode} mode. Give them the same configuration.`]);
+    if (own && replica.version && replica.version !== own.version) found.push(["near", el("strong", {}, "Replicas differ: "), name, ` runs ${replica.version}, but this replica runs ${own.version}. Complete the upgrade.`]);
   }
   return found;
 }
@@ -63,5 +69,10 @@ export function body({ status: { replicas } }) {
 
 function state(replica) {
   if (replica.error) return el("span", { class: "overtext" }, prose(`not responding: ${replica.error}`));
-  return replica.why_not_ready.length ? el("span", { class: "overtext" }, prose(`not ready: ${replica.why_not_ready.join("; ")}`)) : el("span", { class: "good" }, "ready");
+  if (replica.why_not_ready.length) return el("span", { class: "overtext" }, prose(`not ready: ${replica.why_not_ready.join("; ")}`));
+  if (!replica.problems) return el("span", { class: "quiet" }, "serves clients; its own page lists its problems");
+  const failing = replica.failures.filter((failure) => failure.is_failing).map(({ name }) => ({ is_urgent: true, title: `${name} is failing` }));
+  const titles = new Map([...failing, ...replica.problems].map(({ title, is_urgent: isUrgent }) => [title, isUrgent ? "overtext" : "neartext"]));
+  if (!titles.size) return el("span", { class: "good" }, "ready");
+  return [...[...titles].map(([title, kind]) => el("span", { class: `${kind} block` }, title)), link("topics?at=alerts", {}, "View the alerts")];
 }

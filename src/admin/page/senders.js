@@ -1,8 +1,8 @@
 // The clients that have sent a topic's largest records.
 
-import { clientLink } from "./clients.js";
+import { senderLink } from "./clients.js";
 import { el, table } from "./dom.js";
-import { whose } from "./replicas.js";
+import { none, whose } from "./replicas.js";
 import { clock, number } from "./words.js";
 
 /**
@@ -25,7 +25,7 @@ import { clock, number } from "./words.js";
 const row = (sender) => ({
   key: JSON.stringify([sender.replica, sender.principal, sender.client_id]),
   cells: [
-    [el("span", { class: "name" }, clientLink(sender.client_id)), whose(sender)],
+    [el("span", { class: "name" }, senderLink(sender.client_id)), whose(sender)],
     sender.principal === null ? el("span", { class: "quiet" }, "none") : el("bdi", {}, sender.principal),
     sender.software ? el("bdi", {}, sender.software) : el("span", { class: "quiet" }, "unknown"),
     sender.address ?? el("span", { class: "quiet" }, "unknown"),
@@ -43,5 +43,5 @@ export const sendersSection = (senders) => el("section", { "aria-labelledby": "h
   el("h2", { id: "h-senders" }, "Senders of large records"),
   senders.length
     ? table("Senders of large records", ["Client ID", "Principal", "Client library", "Address", { label: "Largest record (bytes)", kind: "num" }, { label: "Sent at", kind: "num" }], senders.map(row))
-    : el("p", { class: "empty" }, "No record of 16 KiB or more was seen in the last 24 hours."),
+    : none("No record of 16 KiB or more was seen in the last 24 hours."),
   el("p", { class: "quiet block" }, "Each replica lists up to five clients from the last 24 hours. Sampling misses some senders, because sizegate does not open every batch."));

@@ -59,16 +59,18 @@ export function staleLines(loaded) {
 }
 
 /**
- * Returns a line for each response that lacks a replica. A replica that fails for the status too has an alert instead.
+ * Returns a line on the replicas that fail altogether, and one for each other response that lacks a replica.
  * @param {Map<string, Loaded>} loaded
  * @returns {Element[]}
  */
 function incompleteLines(loaded) {
   const reported = silentReplicas(loaded.get("status")?.data).map(({ instance }) => instance);
-  return [...loaded].flatMap(([route, { data }]) => silentReplicas(data)
+  const missing = el("p", {}, el("strong", {}, "Incomplete: all data. "), "Every count and list lacks the traffic of ", el("bdi", {}, reported.join(", ")), ".");
+  const partial = [...loaded].flatMap(([route, { data }]) => silentReplicas(data)
     .filter(({ instance }) => !reported.includes(instance))
     .map(({ instance, error }) =>
       el("p", {}, el("strong", {}, `Incomplete: ${nameOf(route)}. `), "Replica ", el("bdi", {}, instance), " failed: ", prose(error ?? ""), ".")));
+  return reported.length ? [missing, ...partial] : partial;
 }
 
 /**

@@ -1,12 +1,14 @@
 // The process at a glance: one line, and what someone should look at. Screen readers are told of the latter as it
 // changes, not of the former: it changes all the time.
 
-import { el, link, prose } from "./dom.js";
-import { ago, clock, count, number, size } from "./words.js";
+import { el, link } from "./dom.js";
+import { ago, count, number, size } from "./words.js";
 import * as claims from "./claims.js";
 import { stuck } from "./consumers.js";
+import { failureAlerts, failuresOf } from "./failures.js";
 import { fixes, misaligned } from "./families.js";
 import { suspects } from "./lingering.js";
+import { problemAlerts } from "./problems.js";
 import { groupLine, now, seenNow } from "./recent.js";
 import * as replicas from "./replicas.js";
 
@@ -24,12 +26,14 @@ export const STATE_ROUTES = ["status", "families", "lingering", "fetch", "refusa
 export function stateOf(loaded) {
   const [status, families, lingering, fetched, recent, claims] = STATE_ROUTES.map((route) => loaded.get(route).data);
   const isStatusStale = Boolean(loaded.get("status").failure);
-  return { status, isStatusStale, families, lingering: { ...lingering, ...fetched }, recent: recent?.groups ?? [], claims, badges: {} };
+  return { status, isStatusStale, families, lingering: { ...lingering, ...fetched }, recent: recent?.groups ?? [], claims,
+    failures: failuresOf(status), badges: {} };
 }
 
-export function summary({ status, isStatusStale }) {
+export function summary({ status, isStatusStale, failures }) {
   if (isStatusStale) return el("strong", { class: "bad" }, "Status unknown");
-  const isReady = status.why_not_ready.length === 0;
+  const isImpaired = failures.some((failure) => failure.is_failing) || (status.replicas ?? []).some((replica) => replica.error || replica.why_not_ready.length);
+  const word = status.why_not_ready.length ? "Not ready" : isImpaired ? "Degraded" : "Ready";
   const { control_plane: plane } = status;
   // Of the replicas that answer: the others are named below.
   const all = (status.replicas ?? []).filter((replica) => replica.version);
@@ -42,52 +46,21 @@ export function summary({ status, isStatusStale }) {
     `${size(sum("held_bytes"))} of ${size(sum("memory_budget_bytes"))} memory budget in use`,
   ].filter(Boolean);
   return [
-    el("strong", { class: isReady ? "good" : "bad" }, isReady ? "Ready" : "Not ready"),
+    el("strong", { class: word === "Ready" ? "good" : "bad" }, word),
     facts.map((fact) => [el("span", { class: "dot", "aria-hidden": "true" }, " · "), el("span", { class: "hidden" }, ", "), fact]),
   ];
 }
 
 /** List items: `over` is broken, `near` will be. */
 export function attention(state) {
-  const troubles = [...(state.status ? statusTroubles(state) : []), ...claims.troubles(state), ...trafficTroubles(state)];
-  return troubles.map(([kind, ...what]) => el("li", { class: kind }, what));
-}
-
-/**
- * @param {{ status: object }} state
- * @returns {unknown[][]} The class and the words of each alert.
- */
-function statusTroubles(state) {
-  const { status } = state;
-  const found = [];
-  const add = (...trouble) => found.push(trouble);
-  for (const why of status.why_not_ready) add("over", el("strong", {}, "Not ready: "), prose(why));
-  const { control_plane: plane, reload } = status;
-  if (!plane.is_up) {
-    add("over", el("strong", {}, "The control plane cannot read topics and limits. "),
-      plane.error ? prose(`${plane.error}. `) : "", "Rules still apply, and the brokers enforce topic limits.");
-  }
-  if (status.degraded) {
-    const { features_off: features, remedy } = status.degraded;
-    add("near", el("strong", {}, "These features are off without a control-plane login. "),
-      prose(`Rules and redeeming still work. To turn the features on, ${remedy}.`),
-      el("ul", { class: "fixes" }, features.map(({ name, effect }) => el("li", {}, el("code", {}, name), ": ", prose(effect)))));
-  }
-  if (reload?.error) {
-    add("over", el("strong", {}, "The configuration reload failed"),
-      ` at ${clock(reload.at)}. The last valid configuration remains in effect.`, el("pre", {}, prose(reload.error)));
-  }
-  if (reload?.needs_restart.length) {
-    add("near", el("strong", {}, "Restart required to apply these settings: "), reload.needs_restart.join(", "));
-  }
-  for (const outside of plane.brokers_outside) add("over", el("strong", {}, "Clients cannot reach a broker. "), prose(outside));
-  for (const warning of status.warnings ?? []) add("over", el("strong", {}, "Warning: "), prose(warning));
-  if (plane.missing_rights) add("near", el("strong", {}, "ACLs are missing. "), prose(plane.missing_rights));
-  if (status.memory_waits > 0) {
-    add("near", el("strong", {}, `Connections waited for memory ${count(status.memory_waits, "time")} `),
-      "since startup. Consider raising the memory limit.");
-  }
-  return [...found, ...replicas.troubles(state)];
+  const troubles = [...(state.status ? replicas.troubles(state) : []), ...claims.troubles(state), ...trafficTroubles(state)];
+  return [
+    ...failureAlerts(state.failures),
+    ...problemAlerts(state.status?.replicas ?? []),
+    // The key keeps an alert's open details and focus while other alerts come and go. It omits the counts, which change.
+    ...troubles.map(([kind, title, ...rest]) =>
+      el("li", { class: kind, "data-key": title.textContent.replace(/[\d,]+ |\b(is|are)\b|s\b/g, "") }, title, rest)),
+  ];
 }
 
 /**

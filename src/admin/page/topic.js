@@ -5,12 +5,13 @@ import { destinations, isOwnTopic, sources } from "./counterparts.js";
 import { el, link, table } from "./dom.js";
 import { bar, countText, gates, largestRecord, largestText, percent } from "./bars.js";
 import { distribution, MEASURES } from "./chart.js";
-import { cards } from "./refusals.js";
+import { failedBatches } from "./failures.js";
+import { cards, steady } from "./refusals.js";
 import { familyOf } from "./families.js";
 import { stuck, stuckLine } from "./consumers.js";
 import { suspects, suspectLine } from "./lingering.js";
 import { recentTable, seenNow } from "./recent.js";
-import { whose } from "./replicas.js";
+import { none, whose } from "./replicas.js";
 import { sampleNote } from "./sampling.js";
 import { sendersSection } from "./senders.js";
 import { GATES, count, forwarded, limitText, number, scopeText, sourceText } from "./words.js";
@@ -37,8 +38,10 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
   }
   const nearShare = state.status?.near_limit ?? 1;
   const here = `topics/${encodeURIComponent(name)}`;
+  const failed = failedBatches(state.failures.filter((failure) => failure.topic === name || failure.name === name));
   return [
     facts(topic),
+    failed,
     sources(topic),
     destinations(topic, state.status?.command_arguments ?? ""),
     largestLine(largestRecord(topic)),
@@ -53,9 +56,9 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
     family(state.families, name),
     consumers(state.lingering, name),
     waiting(state.lingering, name),
-    el("section", { "aria-labelledby": "h-refusals" },
+    failed && !refusals.refusals.length ? null : el("section", { "aria-labelledby": "h-refusals" },
       el("h2", { id: "h-refusals" }, "Recent refusals"),
-      last(refusals.refusals, name)),
+      last(steady(refusals.refusals, name), name)),
   ];
 }
 
@@ -122,11 +125,19 @@ function chart(topic, sizes, refusals, here, params, width) {
     distribution(topic, sizes, chosen, refused, width),
     sampleNote(topic, sizes.record.count),
     topic.batches?.diverted ? el("p", { class: "quiet block" }, "The chart includes what remained of each batch after records were diverted.") : null,
+    omitted(topic, refused),
   ];
 }
 
+/** Says so if the chart lacks the largest records that were sent. */
+function omitted({ batches, largest_sent: sent }, refused) {
+  if (!sent || !(batches.diverted || batches.offloaded || batches.refused > refused.length)) return null;
+  return el("p", { class: "quiet block" }, "The chart leaves out diverted records, offloaded values and refusals that are not stored. ",
+    `The largest record sent was ${sent.at_least ? "at least " : ""}${number(sent.record_bytes)} bytes.`);
+}
+
 function last(refusals, name) {
-  if (!refusals.length) return el("p", { class: "empty" }, "No recent refusal is for this topic.");
+  if (!refusals.length) return none("No recent refusal is for this topic.");
   return [
     cards(refusals.slice(0, REFUSALS), name),
     refusals.length > REFUSALS ? el("p", {}, link(address("refusals", { topic: name }), {}, "All refusals for this topic")) : null,

@@ -1,7 +1,7 @@
 // All topics: limits in force, where each comes from, how near. What needs attention comes first.
 
 import { address } from "./address.js";
-import { gateLine, gates, largestRecord } from "./bars.js";
+import { gateLine, gates } from "./bars.js";
 import { role } from "./counterparts.js";
 import { el, link, table } from "./dom.js";
 import { filters, input, labelled, select } from "./fields.js";
@@ -29,16 +29,21 @@ export const toolbar = ({ choose }) => filters("Topics", choose,
   labelled("Show", select("show", SHOWN)),
   labelled("Sort by", select("order", ORDERS)));
 
-/** Returns the top of the list if the reader has turned the page. */
-export const follow = ({ params, before, region }) => (before && params.has("page") ? region.querySelector("[role=status]") : null);
+/** Returns the alerts if a link leads to them, the top of the list if the reader has turned the page, or else a filtered list. */
+export function follow({ params, before, region }) {
+  if (params.get("at") === "alerts") return document.getElementById("attention");
+  if (before) return params.has("page") ? region.querySelector("[role=status]") : null;
+  return params.size ? region.parentElement.querySelector("h1") : null;
+}
 
 export function body({ topics, state }, { params }) {
   const nearShare = state.status?.near_limit ?? 1;
   const blocked = new Set(state.claims?.held.map(({ topic }) => topic));
-  const losses = now(state.recent).filter((group) => !group.is_observed && (group.producer_stops || group.collateral_records));
+  const failing = new Set(state.failures.filter((failure) => failure.is_failing).map(({ topic }) => topic));
   // A topic's most harmful group comes last, so its position is the one that the map keeps.
-  const harm = new Map(losses.reverse().map((group, i) => [group.topic, i + 1]));
-  const all = topics.topics.map((topic) => ({ ...topic, isBlocked: blocked.has(topic.topic), harm: harm.get(topic.topic) ?? 0, gates: gates(topic, nearShare) }));
+  const harm = new Map(now(state.recent).reverse().map((group, i) => [group.topic, i + 1]));
+  const all = topics.topics.map((topic) => ({ ...topic, isBlocked: blocked.has(topic.topic), isFailing: failing.has(topic.topic),
+    harm: harm.get(topic.topic) ?? 0, gates: gates(topic, nearShare) }));
   const found = all.filter(matches(params)).sort(order(params.get("order")));
   const pages = Math.max(1, Math.ceil(found.length / PAGE));
   const page = Math.min(pages, Math.max(1, Number(params.get("page")) || 1));
@@ -50,7 +55,7 @@ export function body({ topics, state }, { params }) {
       pages > 1 ? `, showing ${number((page - 1) * PAGE + 1)} to ${number((page - 1) * PAGE + shown.length)}` : ""),
     rows.length
       ? table("Topics", ["Topic", { label: "Largest size forwarded since startup, as a share of each limit", kind: "grow" },
-        { label: "Largest record", kind: "num" }, { label: "Forwarded batches", kind: "num" }, { label: "Refused batches", kind: "num" }], rows)
+        { label: "Largest record sent", kind: "num" }, { label: "Forwarded batches", kind: "num" }, { label: "Refused batches", kind: "num" }], rows)
       : el("p", { class: "empty" }, all.length ? noMatch(params.get("q")) : "No topics have been loaded yet."),
     pages > 1 ? pager(page, pages, params) : null,
   ];
@@ -59,9 +64,9 @@ export function body({ topics, state }, { params }) {
 /** The name may be that of a partition, a client or a refusal. */
 const noMatch = (words) => ["No topics match.", words ? [" ", link(address("refusals", { topic: words }), {}, `Search the refusals for “${words}”`)] : null];
 
-function largestCell({ largest, isLowerBound, countsTickets }) {
-  if (largest === null) return el("span", { class: "quiet" }, "not measured");
-  return [isLowerBound ? "at least " : "", el("span", { class: "unbroken" }, size(largest)), countsTickets ? el("span", { class: "quiet block" }, "after offloading") : null];
+function largestCell(sent) {
+  if (!sent) return el("span", { class: "quiet" }, "not measured");
+  return [sent.at_least ? "at least " : "", el("span", { class: "unbroken" }, size(sent.record_bytes))];
 }
 
 function cells(topic, nearShare) {
@@ -70,12 +75,13 @@ function cells(topic, nearShare) {
   return [
     [link(`topics/${encodeURIComponent(topic.topic)}`, { class: "name" }, topic.topic),
       topic.isBlocked ? el("span", { class: "overtext block" }, "a partition is blocked") : null,
+      topic.isFailing ? el("span", { class: "overtext block" }, "its large records cannot be written") : null,
       topic.rule ? el("span", { class: "quiet block" }, `rule “${topic.rule}”`, topic.action === "reject" ? "" : `, ${topic.action}`) : null,
       role(topic), whose(topic)],
     topic.gates.length
       ? el("ul", { class: "gates" }, topic.gates.map((gate) => gateLine(gate, nearShare)))
       : el("span", { class: "quiet" }, "No limit is known. The broker enforces its own limit."),
-    largestCell(largestRecord(topic)),
+    largestCell(topic.largest_sent),
     [batches ? number(forwarded(batches)) : el("span", { class: "quiet" }, "0"),
       batches?.diverted ? el("span", { class: "neartext block" }, `${number(batches.diverted)} with diversions`) : null],
     [el("span", { class: batches?.refused ? "overtext" : "quiet" }, number(batches?.refused ?? 0)),
@@ -104,19 +110,19 @@ function order(by) {
   const byName = (a, b) => (a.topic < b.topic ? -1 : a.topic > b.topic ? 1 : 0);
   const rank = new Map([
     ["name", () => 0],
-    ["size", (topic) => largestRecord(topic).largest ?? -1],
+    ["size", (topic) => topic.largest_sent?.record_bytes ?? -1],
     ["batches", (topic) => (topic.batches ? forwarded(topic.batches) : -1)],
   ]).get(by) ?? urgency;
   return (a, b) => rank(b) - rank(a) || byName(a, b);
 }
 
-/** Ranks blocked topics first, then by recently lost records, refusals and the nearest gate. Idle and scratch topics come last. */
+/** Ranks the topics like their alerts, and then by earlier refusals and the nearest gate. Idle and scratch topics come last. */
 function urgency(topic) {
   if (isProbe(topic)) return -1;
   // A family member is meant to accept the records that it reports.
   const refused = oversized(topic) - (topic.is_exempt ? topic.batches?.observed ?? 0 : 0);
   const nearest = Math.max(0, ...topic.gates.map((gate) => Math.min(1, gate.share ?? 0)));
-  return (topic.isBlocked ? 1e9 : 0) + 100 * topic.harm + (refused > 0 ? 10 + Math.log10(1 + refused) : 0) + nearest + (topic.batches ? 0.001 : 0);
+  return (topic.isFailing ? 2e9 : 0) + (topic.isBlocked ? 1e9 : 0) + 100 * topic.harm + (refused > 0 ? 10 + Math.log10(1 + refused) : 0) + nearest + (topic.batches ? 0.001 : 0);
 }
 
 function pager(page, pages, params) {

@@ -33,7 +33,10 @@ const PATHS: [(&str, MergeStrategy); 9] = [
     ),
     (
         "/api/v1/refusals",
-        MergeStrategy::Merged(&[("refusals", List(&REFUSALS))]),
+        MergeStrategy::Merged(&[
+            ("refusals", List(&REFUSALS)),
+            ("earlier", Added(&List(&REFUSALS))),
+        ]),
     ),
     (
         "/api/v1/refusals/recent",
@@ -111,7 +114,40 @@ const STATUS: Fields = &[
         "reload",
         Optional(&Object(&[("at", Text), ("error", OPTIONAL_TEXT)])),
     ),
+    ("problems", Optional(&List(&PROBLEMS))),
+    ("failures", Optional(&List(&FAILURES))),
 ];
+
+const PROBLEMS: Rows = concatenated(
+    Unsorted,
+    "title",
+    &[
+        ("is_urgent", Flag),
+        ("title", Text),
+        ("text", Text),
+        ("advice", Text),
+        ("at", OPTIONAL_TEXT),
+        ("excerpt", OPTIONAL_TEXT),
+        ("items", Texts),
+    ],
+);
+
+const FAILURES: Rows = concatenated(
+    Unsorted,
+    "name",
+    &[
+        ("kind", Text),
+        ("name", Text),
+        ("cause", Text),
+        ("advice", Text),
+        ("is_failing", Flag),
+        ("is_write", Flag),
+        ("topic", OPTIONAL_TEXT),
+        ("client_id", OPTIONAL_TEXT),
+        ("batches", Count),
+        ("last_at", Text),
+    ],
+);
 
 const TOPICS: Rows = Rows {
     key: &["topic"],
@@ -170,6 +206,10 @@ const TOPICS: Rows = Rows {
             ])),
         ),
         ("largest", Optional(&MaxByGate)),
+        (
+            "largest_sent",
+            Optional(&Object(&[("record_bytes", Max), ("at_least", Flag)])),
+        ),
         (
             "gates",
             List(&Rows {

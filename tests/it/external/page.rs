@@ -6,6 +6,7 @@ mod ended;
 mod families;
 mod harm;
 mod lingering;
+mod outages;
 mod sampling;
 mod verdicts;
 mod workflows;

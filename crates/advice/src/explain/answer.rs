@@ -182,6 +182,37 @@ pub fn answer(question: &Question, facts: &ExplainInputs<'_>) -> Result<Answer, 
 }
 
 impl Answer {
+    /// Returns whether sizegate would write the record to a side topic.
+    pub fn is_diverted(&self) -> bool {
+        self.checks
+            .iter()
+            .any(|check| check.outcome == CheckOutcome::Diverts)
+    }
+
+    /// Withdraws a favourable verdict, because the record must be written to a `destination` that is failing.
+    pub fn depend_on_failing(&mut self, destination: &str, cause: &str, advice: &str) {
+        let Some(record) = self.record.filter(|_| self.refused_by.is_none()) else {
+            return;
+        };
+        self.passes = None;
+        self.verdict = format!(
+            "The record may be refused now: it must be written to {destination}, which is failing ({cause}). {advice}"
+        );
+        self.unseen.push(UnreadFact {
+            what: format!("whether {destination} has recovered"),
+            grant: None,
+        });
+        self.checks.push(Check {
+            by: Party::Sizegate,
+            what: "sizegate's own write".to_owned(),
+            size_bytes: record.record_bytes,
+            limit_bytes: None,
+            source: destination.to_owned(),
+            outcome: CheckOutcome::MayRefuse,
+            note: cause.to_owned(),
+        });
+    }
+
     /// Renders the verdict and the changes within 80 columns. A question without sizes has neither, so its summary is the
     /// table of limits.
     pub fn summary(&self) -> String {

@@ -75,6 +75,9 @@ pub struct Diagnosis {
     pub question: Question,
     /// The parts of a complete question that are unknown.
     pub missing: Vec<Missing>,
+    /// The user's fields that cannot be right.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mistakes: Vec<Mistake>,
     /// Whether `question` describes a record that [`answer`](super::answer) can check against all limits.
     pub is_answerable: bool,
     /// The message is sizegate's own, but ends before its fields.
@@ -94,6 +97,15 @@ fn question_and_producer<S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     serde_json::json!({"question": question, "producer": question.producer}).serialize(serializer)
+}
+
+/// A field of a question that contradicts the message or the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Mistake {
+    /// The field's name.
+    pub field: &'static str,
+    /// A sentence on the contradiction.
+    pub text: String,
 }
 
 /// One possible cause of an error.
@@ -152,6 +164,7 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         needs_plan: found.needs_plan() && causes.iter().all(|cause| cause.change.is_none()),
         causes,
         missing,
+        mistakes: question::contradictions(&found, given, &question),
         is_answerable: is_about_record && question.has_sizes() && question.check().is_ok(),
         question,
         is_cut: found.is_cut(),

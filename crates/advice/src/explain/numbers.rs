@@ -2,7 +2,7 @@
 
 use serde::de::{Deserialize, Deserializer, Error};
 use serde_json::Value;
-use sizegate_protocol::text::grouped;
+use sizegate_protocol::text::{grouped, ungrouped};
 
 /// Reads a size, such as `70000` or `"64KiB"`.
 pub(super) fn size<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u64>, D::Error> {
@@ -12,7 +12,8 @@ pub(super) fn size<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u64>, D:
 /// Reads a number of records or headers.
 pub(super) fn count<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u32>, D::Error> {
     read(json, |text| {
-        text.parse()
+        ungrouped(text)
+            .parse()
             .map_err(|_| format!("not a whole number of at most {}", grouped(u32::MAX.into())))
     })
 }

@@ -116,6 +116,9 @@ pub enum BadQuestion {
     /// The named field breaks the stated rule: for example, a batch has at least one record and a 61-byte header.
     #[error("{0} {1}")]
     Impossible(&'static str, &'static str),
+    /// The named field describes a record, and no part of that record has a size.
+    #[error("{0} requires a record size: add the size of a value, a key or headers")]
+    NoRecord(&'static str),
     /// The limits of this client library are not known.
     #[error("client {0} is unknown: expected one of {known}", known = client_names().join(", "))]
     UnknownClient(String),
@@ -129,7 +132,7 @@ impl BadQuestion {
     pub const fn field(&self) -> &'static str {
         match self {
             Self::NoTopic | Self::UnknownTopic(_) => "topic",
-            Self::TooLarge(field) | Self::Impossible(field, _) => field,
+            Self::TooLarge(field) | Self::Impossible(field, _) | Self::NoRecord(field) => field,
             Self::UnknownClient(_) => "client",
         }
     }
@@ -160,14 +163,14 @@ impl Question {
         self.known_profile().unwrap_or(&clients::JAVA)
     }
 
-    /// Returns the client that `client` names or, without one, that the client id or the framework implies.
+    /// Returns the client that `client` names or, without one, that the software, the client id or the framework implies.
     pub(super) fn known_profile(&self) -> Option<&'static clients::Profile> {
         let label = match &self.client {
             Some(client) => clients::label_of(client),
-            None => self
-                .client_id
-                .as_deref()
-                .and_then(|id| client_name(id, None)),
+            None => match (self.client_id.as_deref(), self.producer.software.as_deref()) {
+                (None, None) => None,
+                (id, software) => client_name(id.unwrap_or_default(), software),
+            },
         };
         let named = clients::PROFILES
             .iter()
@@ -196,12 +199,28 @@ impl Question {
     /// Validates the question.
     ///
     /// # Errors
-    /// The topic is empty, the client is unknown, or no record can have these sizes.
+    /// The topic is empty, the client is unknown, or the sizes describe no possible record.
     pub fn check(&self) -> Result<(), BadQuestion> {
         if self.topic.is_empty() {
             return Err(BadQuestion::NoTopic);
         }
-        self.check_record()
+        self.check_record()?;
+        let parts = [
+            self.value_bytes,
+            self.key_bytes,
+            self.headers_bytes,
+            self.headers.map(u64::from),
+        ];
+        let further = [
+            ("compressed_bytes", self.compressed_bytes),
+            ("max_request_size", self.max_request_size),
+            ("records", self.records.map(u64::from)),
+            ("buffer_memory", self.buffer_memory),
+        ];
+        match further.into_iter().find(|(_, given)| given.is_some()) {
+            Some((field, _)) if parts == [None; 4] => Err(BadQuestion::NoRecord(field)),
+            _ => Ok(()),
+        }
     }
 
     /// Validates everything except the topic.

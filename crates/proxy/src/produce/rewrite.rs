@@ -177,7 +177,14 @@ impl Rewriter {
         obstacle: Obstacle,
         turn: &Mutex<Turn>,
     ) -> Outcome {
-        let offload_error = |error| Outcome::OffloadError(Arc::clone(&batch.topic), error);
+        let offload_error = |error| {
+            super::commit::senders::note_violation(
+                &batch.topic.metrics,
+                &batch.measured,
+                &self.client,
+            );
+            Outcome::OffloadError(Arc::clone(&batch.topic), error)
+        };
         let offload = batch.topic.policy.offload.as_ref();
         let on_failure = offload.map(|offload| offload.on_store_failure);
         // With `acks=0`, the client cannot be told to retry.

@@ -9,7 +9,8 @@ use sizegate_protocol::text::{counted, rfc3339};
 use sizegate_ticket::{StoreKind, VerifiedTicket};
 
 /// The reason why the number of tickets is unknown.
-const UNREAD: &str = "The topic's retention could not be read, which needs DescribeConfigs, so its objects may expire before their records.";
+const UNREAD: &str = "The topic's retention could not be read, which needs DescribeConfigs, so its objects may \
+     expire before their records.";
 
 /// The tickets of one topic that outlive their objects.
 pub(super) struct Expiry {

@@ -54,3 +54,18 @@ fn the_lists_lead_to_their_targets_and_keep_the_readers_place() {
 fn failed_requests_a_failing_store_and_a_failed_reload_are_shown() {
     browse("incidents.mjs", 0, 5);
 }
+
+#[test]
+fn explain_keeps_no_stale_field_and_marks_each_mistake() {
+    browse("mistakes.mjs", 0, 5);
+}
+
+#[test]
+fn the_lists_rank_like_the_alerts_and_stay_in_place() {
+    // A dead-letter topic that is smaller than its main topic gives an alert with fixes.
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let main = kafka.topic("invoices", 1, &[("max.message.bytes", "2000000")]);
+    let member = kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, &[]);
+    browse("steadiness.mjs", 1, 7);
+    kafka.delete_topic(&member.name);
+}

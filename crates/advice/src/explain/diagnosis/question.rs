@@ -4,9 +4,10 @@
 
 use sizegate_protocol::vocabulary::{Field, Gate, Note};
 
-use super::reader::{Fact, Found};
+use super::Mistake;
+use super::reader::{Fact, Found, can_write, library_behind};
 use super::table::Suspect;
-use crate::explain::clients::{client_limit, label_of};
+use crate::explain::clients::{client_limit, label_of, library_of};
 use crate::explain::record::{BATCH_HEADER_BYTES, smallest};
 use crate::explain::{EstimatedRecord, Producer, Question};
 
@@ -21,7 +22,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
         .client
         .as_deref()
         .and_then(label_of)
-        .or(found.client)
+        .or(sender(found, given))
         .map(str::to_owned);
     question.client_id = given
         .client_id
@@ -52,6 +53,62 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
         refused_batch_records: refused_batch_bytes.and(found.number(Field::Records)),
     };
     question
+}
+
+/// Returns the client that the message shows, unless the user has given the software of another library.
+fn sender(found: &Found, given: &Question) -> Option<&'static str> {
+    let software = given.producer.software.as_deref();
+    let Some(library) = software.and_then(|software| library_of("", Some(software))) else {
+        return found.client;
+    };
+    let client = found
+        .client
+        .filter(|client| library_behind(client) == Some(library));
+    client.or(Some(library.label()))
+}
+
+/// Returns the fields of `given` that the message contradicts. `question` is the derived one.
+pub(super) fn contradictions(found: &Found, given: &Question, question: &Question) -> Vec<Mistake> {
+    let names = [
+        (
+            "topic",
+            "topic",
+            Some(&*given.topic),
+            found.text(Field::Topic),
+        ),
+        (
+            "client_id",
+            "client id",
+            given.client_id.as_deref(),
+            found.fact(Fact::ClientId),
+        ),
+    ];
+    let names = names
+        .into_iter()
+        .filter_map(|(field, what, given, stated)| {
+            let (given, stated) = given
+                .zip(stated)
+                .filter(|(given, stated)| !given.is_empty() && !stated.is_empty())?;
+            // The message is read without its whitespace.
+            let text =
+                format!("The message names the {what} {stated}, but this answer is for {given}.");
+            (given.replace(' ', "") != stated).then_some(Mistake { field, text })
+        });
+    let foreign =
+        (question.client.as_deref()).filter(|client| !can_write(client, &found.libraries));
+    let library = foreign
+        .zip(found.client)
+        .map(|(given_client, stated)| Mistake {
+            field: if given.client.is_some() {
+                "client"
+            } else {
+                "software"
+            },
+            text: format!(
+                "The message comes from {stated}, but this answer is for {given_client}."
+            ),
+        });
+    names.chain(library).collect()
 }
 
 /// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message

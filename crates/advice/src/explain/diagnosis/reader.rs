@@ -424,7 +424,7 @@ pub(super) fn library_behind(client: &str) -> Option<Library> {
     question.profile().library
 }
 
-fn can_write(client: &str, libraries: &[Library]) -> bool {
+pub(super) fn can_write(client: &str, libraries: &[Library]) -> bool {
     libraries.is_empty()
         || library_behind(client).is_some_and(|library| libraries.contains(&library))
 }

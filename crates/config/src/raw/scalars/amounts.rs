@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sizegate_protocol::text::grouped;
+use sizegate_protocol::text::{grouped, ungrouped};
 
 use super::Scalar;
 use crate::types::memory::{MemoryLimit, SocketBuffer};
@@ -129,16 +129,6 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 /// Like [`parse_size`], but also accepts 0.
 pub fn parse_size_or_zero(text: &str) -> Result<u64, String> {
     argument::<Size<0>>(&ungrouped(text)).map(|size| size.0)
-}
-
-/// Removes the thousands separators from a number as sizegate prints it. Any other comma stays, and is an error.
-fn ungrouped(text: &str) -> String {
-    let digits = text.replace(',', "");
-    if digits.parse().is_ok_and(|number| grouped(number) == text) {
-        digits
-    } else {
-        text.to_owned()
-    }
 }
 
 /// Parses the value of a command-line flag.

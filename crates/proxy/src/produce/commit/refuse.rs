@@ -11,6 +11,7 @@ use sizegate_protocol::inspect::{ContentLimits, InspectOptions, inspect, key_of}
 use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, RecordKey};
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
+use sizegate_telemetry::Destination;
 use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
 use super::cost::failed_transaction;
@@ -50,6 +51,16 @@ impl Evaluator {
             partition, client, ..
         } = batch;
         let obstacle = obstacle(measured);
+        if let Some((error, side_topic)) = obstacle.as_ref().zip(topic.policy.side_topic.clone())
+            && error.is_side_topic_failing()
+        {
+            self.note_failed_write(
+                Destination::SideTopic(side_topic),
+                topic,
+                client,
+                &error.to_string(),
+            );
+        }
         let is_transient = obstacle.as_ref().is_some_and(DivertError::is_retriable);
         // No client resends a batch after POLICY_VIOLATION.
         let is_policy = violation.limit.gate == Gate::Codec;
@@ -66,7 +77,7 @@ impl Evaluator {
         let flagged = flagged_records(error_code, fails_whole, header, &violation, client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.refused.inc();
-        senders::note_batch(&metrics, measured, client);
+        senders::note_violation(&metrics, measured, client);
         if is_loop {
             metrics.loops.inc();
         }
@@ -110,7 +121,7 @@ impl Evaluator {
         let (topic, client) = (&measured.topic, batch.client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
-        senders::note_batch(&metrics, measured, client);
+        senders::note_violation(&metrics, measured, client);
         let may_offload = !matches!(measured.attempt.as_deref(), Some(Attempt::Outlives(_)));
         let is_inherited = topic.policy.is_inherited(&violation);
         let (would_divert, note) = if is_inherited {
@@ -216,6 +227,7 @@ impl Evaluator {
                 let advice = format!("{problem}: check the brokers and the login of cluster.admin");
                 let failure = Failure::new(FailureClass::Transient, "SettingsUnread", &advice);
                 log.log_failure(&topic.name, outcome, failure.log_fields());
+                self.note_failed_write(Destination::Store, topic, batch.client, &advice);
                 let text = format!(
                     "sizegate: the batch's values were not offloaded, because {problem}; retry the request"
                 );
@@ -223,6 +235,9 @@ impl Evaluator {
             }
             OffloadError::Failed(failure) => {
                 log.log_failure(&topic.name, outcome, failure.log_fields());
+                // The failure's text can quote a request's URL, so only the log has it.
+                let cause = format!("{}, a {} error", failure.code, failure.class.label());
+                self.note_failed_write(Destination::Store, topic, batch.client, &cause);
                 let text = format!(
                     "sizegate: the batch is too large to store in Kafka, and its values could not be written to the \
                      object store in time ({}); retry the request",
@@ -231,6 +246,21 @@ impl Evaluator {
                 PartitionResult::refused(batch.partition, NOT_ENOUGH_REPLICAS, text, Vec::new())
             }
         }
+    }
+
+    fn note_failed_write(
+        &self,
+        destination: Destination,
+        topic: &TopicHandle,
+        client: &ClientInfo,
+        cause: &str,
+    ) {
+        (self.shared.failed_writes).failed(
+            destination,
+            &topic.name,
+            client.client_id_text(),
+            cause,
+        );
     }
 
     /// Returns the formatted key of the offending record, if the violation names one or the batch has only one.

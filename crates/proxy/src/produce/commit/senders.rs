@@ -18,12 +18,18 @@ pub(crate) fn note_batch(metrics: &TopicMetrics, measured: &Measured, client: &C
         .is_some_and(|size| size.bytes() > MIN_SENDER_BYTES)
         || facts.seen.is_some()
     {
-        note_record(metrics, largest_record(measured), client);
+        note_violation(metrics, measured, client);
     }
 }
 
-/// Notes the sender of a record, if the record is large.
+/// Like [`note_batch`], for a batch of any size.
+pub(crate) fn note_violation(metrics: &TopicMetrics, measured: &Measured, client: &ClientInfo) {
+    note_record(metrics, largest_record(measured), client);
+}
+
+/// Notes a record's size, and its sender if the record is large.
 pub(super) fn note_record(metrics: &TopicMetrics, size: Size, client: &ClientInfo) {
+    metrics.sent_record(size.bytes(), matches!(size, Size::Exact(_)));
     if size.bytes() >= MIN_SENDER_BYTES {
         metrics.add_sender(Sender {
             client_id: client.client_id_text().to_owned(),

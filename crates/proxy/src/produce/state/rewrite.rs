@@ -242,6 +242,15 @@ impl DivertError {
         matches!(self, Self::Unread(_) | Self::Transient(_))
     }
 
+    /// Returns whether the side topic would not take any other copy either.
+    pub(crate) const fn is_side_topic_failing(&self) -> bool {
+        self.is_retriable()
+            || matches!(
+                self,
+                Self::Missing(_) | Self::NoLogin(_) | Self::Refused(_) | Self::SideCompacted(_)
+            )
+    }
+
     /// Returns the note that tells the producer about this error.
     pub(crate) fn note(&self) -> RefusalNote {
         let (kind, side_topic, needed_bytes) = match self {

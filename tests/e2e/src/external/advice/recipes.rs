@@ -27,24 +27,44 @@ fn guide() -> Guide {
 impl Site {
     /// Starts a cluster of its own, because the guide's topics have fixed names.
     fn start(more_yaml: &str) -> (Self, [Topic; 2]) {
-        let (kafka, dir) = (Kafka::start(LATEST_KAFKA, KafkaOptions::default()), new_dir("recipes"));
+        let (kafka, dir) = (
+            Kafka::start(LATEST_KAFKA, KafkaOptions::default()),
+            new_dir("recipes"),
+        );
         kafka.create_topic("sizegate-refusals", 3, 1, &[]);
         let topics = ["orders", "payments"].map(|name| kafka.create_topic(name, 1, 1, &[]));
-        let cluster = guide().block("cluster:").replace("localhost:9092", &kafka.bootstrap());
+        let cluster = guide()
+            .block("cluster:")
+            .replace("localhost:9092", &kafka.bootstrap());
         let file = dir.join("sizegate.yaml");
         fs::write(&file, cluster + &guide().block("remedy:") + more_yaml).unwrap();
-        let sizegate = Sizegate::builder(&kafka.bootstrap()).file(file.to_str().unwrap()).start();
-        (Self { sizegate, dir, kafka }, topics)
+        let sizegate = Sizegate::builder(&kafka.bootstrap())
+            .file(file.to_str().unwrap())
+            .start();
+        (
+            Self {
+                sizegate,
+                dir,
+                kafka,
+            },
+            topics,
+        )
     }
 
     /// Sends a value `times` times, and asserts the error code.
     fn send(&self, client_id: &str, topic: &Topic, value_bytes: usize, times: usize, code: i16) {
         let mut connection = Connection::open(self.sizegate.node(1).as_str());
         connection.client_id = Some(client_id.into());
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
+        let now_ms = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap()
+            .as_millis() as i64;
         for seed in 0..times {
             let records = batch([Record::random(value_bytes, seed as u64)]).base_timestamp(now_ms);
-            assert_eq!(connection.produce(9, 1, &[Part::new(topic, records.build())])[0].code, code);
+            assert_eq!(
+                connection.produce(9, 1, &[Part::new(topic, records.build())])[0].code,
+                code
+            );
         }
     }
 
@@ -55,9 +75,16 @@ impl Site {
             .replace("localhost:9092", &self.kafka.bootstrap())
             .replace("localhost:9644", &self.sizegate.admin().to_string());
         let script = format!("PATH={}:$PATH\n{block}", jq.parent().unwrap().display());
-        let output = shell(&script).env("no_proxy", "*").current_dir(&self.dir).output().unwrap();
+        let output = shell(&script)
+            .env("no_proxy", "*")
+            .current_dir(&self.dir)
+            .output()
+            .unwrap();
         eprintln!("{}", String::from_utf8_lossy(&output.stderr));
-        (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+        (
+            output.status.code().unwrap(),
+            String::from_utf8(output.stdout).unwrap(),
+        )
     }
 }
 

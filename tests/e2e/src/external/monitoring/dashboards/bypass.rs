@@ -7,7 +7,8 @@ use sizegate_test_support::guide::Guide;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::script;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually, ports,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    eventually, ports,
 };
 
 use super::{HANG_TIMEOUT, Prometheus};
@@ -23,35 +24,60 @@ impl Prometheus {
         let samples = data["result"].as_array().unwrap().iter();
         BTreeMap::from_iter(samples.map(|sample| {
             let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
-            (text(&sample["metric"]["topic"]), text(&sample["value"][1]).parse().unwrap())
+            (
+                text(&sample["metric"]["topic"]),
+                text(&sample["value"][1]).parse().unwrap(),
+            )
         }))
     }
 }
 
 #[test]
-fn the_query_gives_the_share_of_direct_records_despite_refusals_and_counts_transactions_as_stated() {
+fn the_query_gives_the_share_of_direct_records_despite_refusals_and_counts_transactions_as_stated()
+{
     let (guide, port) = (Guide::read("docs/rollout.md"), ports::free_ports(1));
     let rules = new_dir("exporter").join("rules.yml");
     std::fs::write(&rules, guide.block("MessagesInPerSec")).unwrap();
     let jars = script("install/kafka-libs.sh", &[LATEST_KAFKA, "exporter"]);
     let agent = jars.join("jmx_prometheus_javaagent-1.0.1.jar");
     let options = KafkaOptions {
-        jvm_options: vec![format!("-javaagent:{}=127.0.0.1:{port}:{}", agent.display(), rules.display())],
+        jvm_options: vec![format!(
+            "-javaagent:{}=127.0.0.1:{port}:{}",
+            agent.display(),
+            rules.display()
+        )],
         ..KafkaOptions::default().apart([1])
     };
     let kafka = Kafka::start(LATEST_KAFKA, options);
-    let topics = ["proxied", "mixed", "direct", "transactional", "idle"].map(|name| kafka.create_topic(name, 1, 1, &[]));
+    let topics = ["proxied", "mixed", "direct", "transactional", "idle"]
+        .map(|name| kafka.create_topic(name, 1, 1, &[]));
     let [proxied, mixed, direct, transactional, _] = &topics;
     let sizegate = Sizegate::start(&kafka, "limits: {record_bytes: 64KiB}");
     let (proxy, broker) = (sizegate.bootstrap(), kafka.bootstrap());
     // Prometheus ignores the first value of a series, so all of them must exist before the traffic.
     for topic in &topics {
-        assert_eq!(send(if topic.name == direct.name { &broker } else { &proxy }, topic, 1, 10), 0);
+        assert_eq!(
+            send(
+                if topic.name == direct.name {
+                    &broker
+                } else {
+                    &proxy
+                },
+                topic,
+                1,
+                10
+            ),
+            0
+        );
     }
-    let job = format!("  - {{job_name: kafka, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}\n");
+    let job =
+        format!("  - {{job_name: kafka, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}\n");
     let prometheus = Prometheus::start_with(&sizegate, &job);
     eventually(HANG_TIMEOUT, "both sides are scraped", || {
-        let counts = ["sizegate_records_total", "kafka_server_brokertopicmetrics_messagesin_total"];
+        let counts = [
+            "sizegate_records_total",
+            "kafka_server_brokertopicmetrics_messagesin_total",
+        ];
         (counts.map(|name| prometheus.by_topic(name).len()) == [4, 5]).then_some(())
     });
 
@@ -72,13 +98,22 @@ fn the_query_gives_the_share_of_direct_records_despite_refusals_and_counts_trans
         assert_eq!(sent.only("transaction", "commit")["ok"], true);
     }
 
-    let expected = [("direct", 1.0), ("mixed", 0.25), ("proxied", 0.0), ("transactional", 0.2)];
+    let expected = [
+        ("direct", 1.0),
+        ("mixed", 0.25),
+        ("proxied", 0.0),
+        ("transactional", 0.2),
+    ];
     // Prometheus extrapolates both counters, and that error shrinks with each scrape.
     eventually(HANG_TIMEOUT, "the shares are those of the traffic", || {
         std::thread::sleep(Duration::from_secs(1));
         let shares = prometheus.by_topic(&guide.block("sizegate_records_total"));
         eprintln!("{shares:?}");
-        let is_close = |(topic, share): &(&str, f64)| shares.get(*topic).is_some_and(|it| (it - share).abs() < 0.015);
+        let is_close = |(topic, share): &(&str, f64)| {
+            shares
+                .get(*topic)
+                .is_some_and(|it| (it - share).abs() < 0.015)
+        };
         (shares.len() == expected.len() && expected.iter().all(is_close)).then_some(())
     });
 }

@@ -42,7 +42,9 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
         match step.title.as_str() {
             "Rollout" | "Prerequisites" => return step.skip(),
             // These recipes have tests of their own.
-            "Lowering a limit" | "A week of violations" | "Finding producers that bypass sizegate" => return step.skip(),
+            "Lowering a limit"
+            | "A week of violations"
+            | "Finding producers that bypass sizegate" => return step.skip(),
             "Survey the cluster" => {
                 let would_refuse = reader.has_rule(topic);
                 reader.terminal.follow(&mut step, would_refuse.into());

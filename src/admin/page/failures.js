@@ -1,0 +1,96 @@
+// The failures of the object store and of side topics, and the batches that failed with them.
+
+import { clientLink } from "./clients.js";
+import { el, link, prose, table, topicLink } from "./dom.js";
+import { seenNow } from "./recent.js";
+import { whose } from "./replicas.js";
+import { ago, clock, count, number, sentence } from "./words.js";
+
+/**
+ * A row of `failures` in `/api/v1/status`, with its replica.
+ * @typedef {object} Failure
+ * @property {string} kind
+ * @property {string} name
+ * @property {string} cause
+ * @property {string} advice
+ * @property {boolean} is_failing
+ * @property {string | null} topic
+ * @property {string | null} client_id
+ * @property {number} batches
+ * @property {string} last_at
+ * @property {string} replica
+ */
+
+/** The number of topics and clients that an alert names. */
+const MAX_NAMED = 5;
+
+/**
+ * Returns the failures of all replicas.
+ * @param {{ replicas?: { instance: string, failures?: Failure[] | null }[] } | undefined} status
+ * @returns {Failure[]}
+ */
+export const failuresOf = (status) =>
+  status?.replicas?.flatMap(({ instance, failures }) => (failures ?? []).map((failure) => ({ ...failure, replica: instance }))) ?? [];
+
+/**
+ * @param {Failure} failure
+ * @returns {unknown[]}
+ */
+const placeOf = ({ kind, name }) => (kind === "store" ? ["object store ", el("bdi", {}, name)] : ["side topic ", topicLink(name)]);
+
+/**
+ * @param {Failure[]} all
+ * @returns {Failure[][]}
+ */
+const byPlace = (all) => [...Map.groupBy(all, ({ kind, name }) => `${kind} ${name}`).values()];
+
+/**
+ * Says which place has failed, why, and what to do.
+ * @param {Failure[]} rows The failures of one place.
+ * @returns {unknown[]}
+ */
+function headline(rows) {
+  const [first] = [...rows.filter((row) => row.is_failing), ...rows];
+  const age = ago((Date.now() - Math.max(...rows.map((row) => Date.parse(row.last_at)))) / 1000);
+  return [
+    el("strong", {}, "The ", placeOf(first), first.is_failing ? " is failing. " : " has failed, but a later write succeeded. "),
+    "Cause: ", prose(`${first.cause}. Last failure: ${age}. ${sentence(first.advice)}`),
+  ];
+}
+
+/**
+ * Returns an alert for each place that is failing, or has failed in the last ten minutes.
+ * @param {Failure[]} all
+ * @returns {Element[]}
+ */
+export function failureAlerts(all) {
+  return byPlace(all.filter((row) => row.is_failing || seenNow([row]).length)).map((rows) => {
+    const [{ kind, name }] = rows;
+    const senders = [...Map.groupBy(rows.filter((row) => row.topic), (row) => `${row.topic} ${row.client_id}`).values()];
+    const lines = senders.slice(0, MAX_NAMED).map((same) => el("li", {}, topicLink(same[0].topic ?? ""), ": ",
+      count(same.reduce((sum, row) => sum + row.batches, 0), "batch", "batches"), " failed, client ", clientLink(same[0].client_id ?? "")));
+    const more = senders.length > MAX_NAMED ? el("li", {}, link("refusals", {}, `View all ${number(senders.length)} topics and clients`)) : null;
+    return el("li", { class: rows.some((row) => row.is_failing) ? "over" : "near", "data-key": `${kind} ${name}` },
+      headline(rows), kind === "store" ? [" ", link("claims", {}, "Claim check")] : null,
+      lines.length ? el("ul", { class: "fixes" }, lines, more) : null,
+      whose({ replicas: [...new Set(rows.map((row) => row.replica))] }));
+  });
+}
+
+/**
+ * Returns the section on the failed batches among `all`, or null if there are none.
+ * @param {Failure[]} all
+ * @returns {Element | null}
+ */
+export function failedBatches(all) {
+  const failed = all.filter((row) => row.topic);
+  if (!failed.length) return null;
+  const rows = failed.map((row) => ({
+    key: JSON.stringify([row.kind, row.name, row.topic, row.client_id, row.replica]),
+    cells: [[topicLink(row.topic ?? "", { class: "name" }), whose(row)], clientLink(row.client_id ?? ""), placeOf(row), number(row.batches), clock(row.last_at)],
+  }));
+  return el("section", { "aria-labelledby": "h-failed" },
+    el("h2", { id: "h-failed" }, "Failed writes"),
+    byPlace(failed).map((same) => el("p", { class: `outcome ${same.some((row) => row.is_failing) ? "over" : "near"}` }, headline(same))),
+    table("Failed writes", ["Topic", "Client", "Written to", { label: "Failed batches", kind: "num" }, { label: "Latest", kind: "num" }], rows));
+}

@@ -1,0 +1,124 @@
+// Every view tells the truth while a part is really failing. The test has broken the part that `phase` names.
+//
+// url= kcat= bootstrap= phase= topic= place= peer= peerPid= config=
+
+import { readFileSync, writeFileSync } from "node:fs";
+
+import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, go, run, view } from "./driver.mjs";
+import { api, refresh, text } from "./traffic.mjs";
+
+const { phase, topic, place, peer, config } = OPTIONS;
+const alerts = (page) => page.getByRole("region", { name: "Needs attention" }).locator("> ul > li");
+const cure = phase === "store" ? /sizegate claim doctor/ : /have a leader.*sizegate check --cluster/;
+
+async function picture(page, name) {
+  if (OPTIONS.folder) await page.screenshot({ path: `${OPTIONS.folder}/${phase}-${name}-${page.viewportSize().width}.png` });
+}
+
+const failingPlace = {
+  "the first alert names the place, the cause, the topic, the client and the next step": async (open) => {
+    for (const width of [1200, 375]) {
+      const page = await open({ width, height: 740 });
+      const alert = await text(alerts(page).first());
+      assert.ok(alert.includes(`${place} is failing. Cause: `), alert);
+      assert.match(alert, cure);
+      assert.match(alert, new RegExp(`${topic}: \\d+ batch(es)? failed, client scanner`));
+      assert.match(await text(page.locator("#summary")), /^Degraded/);
+      assert.equal(await page.locator("tbody .name").first().innerText(), topic);
+      await assertNoSidewaysScroll(page, `the alert at ${width}`);
+      await assertAccessible(page, `the alert at ${width}`);
+      await picture(page, "alert");
+    }
+  },
+
+  "the client's list and the topic show the failure, and neither says that there is none": async (open) => {
+    const page = await open({ width: 375, height: 740 });
+    await alerts(page).first().getByRole("link", { name: "scanner" }).click();
+    await page.getByRole("heading", { level: 1, name: "Refusals" }).waitFor();
+    for (const hash of ["#/refusals?client=scanner", `#/topics/${topic}`]) {
+      const shown = await view(page, hash);
+      assert.ok(shown.includes(`${place} is failing`), shown);
+      assert.match(shown, cure);
+      assert.doesNotMatch(shown, /No refusals|No recent refusal|None of the|\b0 refusals/);
+      await assertNoSidewaysScroll(page, hash);
+      await assertAccessible(page, hash);
+    }
+    await picture(page, "topic");
+  },
+
+  "Explain does not accept a record that needs the place, and accepts one that does not": async (open) => {
+    const page = await open({ hash: `#/explain?topic=${topic}&value_bytes=2MB&max_request_size=3MB&client=librdkafka` });
+    const verdict = page.getByRole("region", { name: "Answer" }).locator(".outcome");
+    assert.match(await text(verdict), /^The record may be refused now/);
+    assert.ok((await text(verdict)).includes(place));
+    assert.equal(await verdict.getAttribute("class"), "outcome near");
+    await picture(page, "explain");
+    await go(page, `#/explain?topic=${topic}&value_bytes=200`);
+    await verdict.getByText("accepts the record").waitFor();
+  },
+
+  "the API has the same facts, and no credential": async () => {
+    const status = await api("status");
+    const [failure] = status.failures;
+    assert.deepEqual([failure.name, failure.topic, failure.client_id, failure.is_failing], [place, topic, "scanner", true]);
+    assert.match(failure.advice, cure);
+    assert.doesNotMatch(JSON.stringify(status), /ssss|Signature|http:/);
+  },
+};
+
+const recovered = {
+  "the cure ends the alarm, and the failed batches stay listed": async (open) => {
+    const page = await open();
+    assert.match(await text(page.locator("#summary")), /^Ready/);
+    assert.match(await view(page, `#/topics/${topic}`), /has failed, but a later write succeeded/);
+    await go(page, `#/explain?topic=${topic}&value_bytes=200kB&client=librdkafka`);
+    assert.doesNotMatch(await text(page.getByRole("region", { name: "Answer" }).locator(".outcome")), /may be refused/);
+  },
+};
+
+async function assertIncomplete(page) {
+  for (const section of ["topics", "refusals", "clients", "consumers", "lingering", `topics/${topic}`]) {
+    await go(page, `#/${section}`);
+    assert.ok((await text(page.locator("#stale"))).startsWith(`Incomplete: all data. Every count and list lacks the traffic of ${peer}.`), section);
+    assert.match(await text(page.locator("#summary")), /^Degraded.* 1 of 2 replicas/);
+  }
+  assert.match(await view(page, "#/refusals"), /No refusals since startup\. That is unknown for the replicas that are not responding\./);
+  await go(page, "#/topics");
+  assert.match(await text(alerts(page).filter({ hasText: `Replica ${peer} is not responding` })), /Check that the replica is running/);
+}
+
+const replicas = {
+  "a slow replica makes every view incomplete": async (open) => {
+    process.kill(Number(OPTIONS.peerPid), "SIGSTOP");
+    await assertIncomplete(await open());
+  },
+
+  "a killed replica does too, and a rejected reload on the other is not called ready": async (open) => {
+    process.kill(Number(OPTIONS.peerPid), "SIGKILL");
+    writeFileSync(config, `${readFileSync(config, "utf8")}\nrule: []\n`);
+    const { instance } = await api("status");
+    for (const width of [1200, 375]) {
+      const page = await open({ width, height: 740 });
+      const reload = await text(alerts(page).filter({ hasText: "The configuration reload failed" }));
+      assert.ok(reload.includes("Correct the file") && reload.endsWith(`replica ${instance}`), reload);
+      await picture(page, "alerts");
+      await assertIncomplete(page);
+      const shown = await view(page, "#/replicas");
+      assert.match(shown, /The configuration reload failed.*not responding/);
+      assert.doesNotMatch(shown, /\bready\b/);
+      await assertNoSidewaysScroll(page, `replicas at ${width}`);
+      await picture(page, "replicas");
+    }
+  },
+};
+
+const ownAddress = {
+  "a replica whose own address is slow is not its own dead peer": async (open) => {
+    const page = await open();
+    await refresh(page);
+    assert.match(await text(page.locator("#summary")), /^Ready.* 2 of 2 replicas/);
+    assert.equal(await page.locator("#stale p").count(), 0);
+  },
+};
+
+await run({ store: failingPlace, side: failingPlace, recovered, replicas, ownAddress }[phase]);

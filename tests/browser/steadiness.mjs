@@ -1,0 +1,108 @@
+// The lists put first what matters, and stay where they are while alerts and refusals arrive.
+//
+// url= kcat= bootstrap= strict= logs= scans= watched= fillers= config=
+
+import { readFileSync, writeFileSync } from "node:fs";
+
+import { OPTIONS, assert, go, run, settled, view } from "./driver.mjs";
+import { api, produce, refresh, text, untilFocusedOnScreen } from "./traffic.mjs";
+
+const { strict, logs, scans, watched, config } = OPTIONS;
+const [plain] = OPTIONS.fillers.split(",");
+const cards = (page) => page.getByRole("article");
+const attention = (page) => page.getByRole("region", { name: "Needs attention" });
+const names = (page) => page.locator("tbody .name").allInnerTexts();
+
+/** Causes refusals, and waits until the page has loaded them. */
+async function refuse(page, times, clientId) {
+  assert.ok(!await produce(strict, Array(times).fill(70_000), clientId));
+  await refresh(page);
+  await page.getByRole("table", { name: "Refusals in the last hour" }).getByText(clientId, { exact: true }).waitFor();
+}
+
+await run({
+  "refused, diverted and offloaded records count for the largest record, and the chart says what it lacks": async (open) => {
+    assert.ok(!await produce(strict, [900_000], "quiet"));
+    for (const [topic, bytes] of [[logs, 500_000], [scans, 200_000], [plain, 30_000]]) assert.ok(await produce(topic, [bytes], "honest"));
+    const page = await open({ hash: "#/topics?order=size" });
+    assert.deepEqual((await names(page)).slice(0, 4), [strict, logs, scans, plain]);
+    const sizes = await page.locator("td[data-label='Largest record sent']").allInnerTexts();
+    assert.deepEqual(sizes.slice(0, 4), ["879 KiB", "488 KiB", "195 KiB", "29.3 KiB"]);
+    assert.match(await view(page, `#/topics/${scans}`), /The chart leaves out .* The largest record sent was 200,011 bytes\./);
+    assert.doesNotMatch(await view(page, `#/topics/${plain}`), /The chart leaves out/);
+  },
+
+  "the most urgent topics are in the order of their alerts": async (open) => {
+    assert.ok(await produce(watched, Array(30).fill(100_000)));
+    const page = await open();
+    const alerted = await attention(page).locator(".groups > li > strong > a").allInnerTexts();
+    assert.deepEqual(alerted, [strict, logs, watched]);
+    assert.deepEqual((await names(page)).slice(0, 3), alerted);
+  },
+
+  "the result of a filter is on the screen below five alerts": async (open) => {
+    for (const client of ["a", "b"]) assert.ok(!await produce(strict, [70_000], client));
+    for (const [width, height] of [[1280, 720], [375, 667]]) {
+      const isOnScreen = async (page) => (await page.locator("tbody .name").first().boundingBox()).y < height - 20;
+      const page = await open({ width, height });
+      await page.getByLabel("Filter by name").pressSequentially(scans.slice(0, 5));
+      assert.ok(await isOnScreen(page), `typed at ${width}`);
+      assert.ok(await isOnScreen(await open({ hash: `#/topics?q=${scans}`, width, height })), `linked at ${width}`);
+    }
+  },
+
+  "the keyboard reaches the alerts through their link": async (open) => {
+    const page = await open({ hash: "#/clients" });
+    await page.getByRole("link", { name: /^View \d+ alerts$/ }).press("Enter");
+    await untilFocusedOnScreen(attention(page));
+    await page.keyboard.press("Tab");
+    assert.equal(await attention(page).locator(":focus").count(), 1);
+  },
+
+  "an alert's fixes stay open and keep the focus when another alert appears": async (open) => {
+    const page = await open();
+    const summary = attention(page).getByText("Show fixes");
+    await summary.press("Enter");
+    writeFileSync(config, `${readFileSync(config, "utf8")}\nrefusals: {record_key: hash}\n`);
+    await attention(page).getByText("Restart required").waitFor();
+    assert.equal(await attention(page).locator("details[open] > summary:focus").count(), 1);
+  },
+
+  "the last cards stay in place while refusals arrive, and so does a card after Back": async (open) => {
+    assert.ok(!await produce(strict, Array(30).fill(70_000), "first"));
+    const page = await open({ hash: "#/refusals" });
+    const card = page.getByRole("article", { name: await cards(page).nth(23).getAttribute("aria-label"), exact: true });
+    await card.scrollIntoViewIfNeeded();
+    const { y } = await card.boundingBox();
+    await refuse(page, 30, "second");
+    assert.ok(Math.abs((await card.boundingBox()).y - y) < 2, "after an update");
+    await card.getByRole("link", { name: /^ID / }).click();
+    await page.getByRole("heading", { level: 1, name: /^Refusal / }).waitFor();
+    assert.ok(!await produce(strict, Array(30).fill(70_000), "third"));
+    await page.goBack();
+    await untilFocusedOnScreen(card.getByRole("link", { name: /^ID / }));
+    assert.ok(Math.abs((await card.boundingBox()).y - y) < 2, "after Back");
+    await page.evaluate(() => scrollTo(0, 0));
+    await refresh(page);
+    await cards(page).first().getByText("third", { exact: true }).waitFor();
+  },
+
+  "a sender without refusals is no link, and an evicted refusal is found by its client and its ID": async (open) => {
+    const page = await open({ hash: `#/topics/${plain}` });
+    assert.ok(await produce(plain, [40_000], "blameless"));
+    await refresh(page);
+    await page.getByRole("main").getByText("blameless").waitFor();
+    assert.equal(await page.getByRole("link", { name: "blameless" }).count(), 0);
+    assert.ok(!await produce(strict, Array(1_000).fill(66_000), "noisy"));
+    assert.ok(!(await api("refusals")).refusals.some((refusal) => refusal.client_id === "quiet"));
+    await go(page, `#/topics/${strict}`);
+    await page.getByRole("link", { name: "quiet", exact: true }).first().click();
+    await page.getByRole("heading", { level: 1, name: "Refusals" }).waitFor();
+    await settled(page);
+    assert.match(await text(cards(page)), /900,011 bytes/);
+    const id = (await cards(page).getAttribute("aria-label")).split(" ")[1];
+    await go(page, "#/refusals");
+    await page.getByLabel(/^Filter by topic/).fill(`id=${id}`);
+    assert.equal(await cards(page).getAttribute("aria-label"), `Refusal ${id}`);
+  },
+});
