@@ -4,6 +4,7 @@
 #   scripts/bench.sh             `clients`, `run`, `decode` and `consume`: about an hour
 #   scripts/bench.sh clients     Java and librdkafka clients with a real broker, compared with HAProxy
 #   scripts/bench.sh backlog     those clients catching up on offloaded values, from a store that answers after 100 ms
+#   scripts/bench.sh distance    a consumer of a broker 2, 20 and 70 ms away, compared with HAProxy
 #   scripts/bench.sh commands    every command and API route on a distant cluster, compared with librdkafka and rclone
 #   scripts/bench.sh run         forwarding, compared with HAProxy and a direct connection
 #   scripts/bench.sh --quick     the same in three short rounds: within two minutes once built
@@ -31,7 +32,7 @@ if (($# == 0)); then
     exit
 fi
 case $1 in
-    run | count | bombs | inside | claims | decode | consume | contention | metadata | clients | backlog | commands) command=$1 && shift ;;
+    run | count | bombs | inside | claims | decode | consume | contention | metadata | clients | backlog | distance | commands) command=$1 && shift ;;
     *) command=run ;;
 esac
 
@@ -56,6 +57,7 @@ fi
 [[ -x $SIZEGATE_BIN ]] || { echo "SIZEGATE_BIN: $SIZEGATE_BIN is not a program" >&2 && exit 2; }
 if [[ $command == clients ]]; then exec benches/clients/start.sh "$SIZEGATE_BIN" "$@"; fi
 if [[ $command == backlog ]]; then exec benches/clients/backlog.sh "$SIZEGATE_BIN" "$@"; fi
+if [[ $command == distance ]]; then exec benches/clients/distance.sh "$SIZEGATE_BIN" "$@"; fi
 if [[ $command == commands ]]; then exec benches/commands/start.sh "$SIZEGATE_BIN" "$@"; fi
 if [[ -z ${LOOPBACK_BIN:-} ]]; then
     cargo build --profile "$BENCH_PROFILE" --locked --manifest-path benches/loopback/Cargo.toml --target-dir target

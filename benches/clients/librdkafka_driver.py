@@ -39,6 +39,11 @@ def values(record_bytes: int) -> list[bytes]:
     return [text[n * record_bytes : (n + 1) * record_bytes] for n in range(len(text) // record_bytes)]
 
 
+def address(port: str) -> str:
+    """Returns the address of a port, which may include its host."""
+    return port if ":" in port else f"127.0.0.1:{port}"
+
+
 def check_delivery(error: KafkaError | None, _: Message) -> None:
     if error:
         raise KafkaException(error)
@@ -46,13 +51,13 @@ def check_delivery(error: KafkaError | None, _: Message) -> None:
 
 @cache
 def producer(port: str, codec: str) -> Producer:
-    return Producer({"bootstrap.servers": f"127.0.0.1:{port}", "compression.type": codec})
+    return Producer({"bootstrap.servers": address(port), "compression.type": codec})
 
 
 def connect_consumer(port: str, topic: str) -> tuple[Consumer, list[int]]:
     """Returns a consumer that is connected, and the end offsets of the topic's partitions."""
     # The library requires a group even for assigned partitions. Like the Java consumer without one, it commits nothing.
-    consumer = Consumer({"bootstrap.servers": f"127.0.0.1:{port}", "group.id": "bench", "enable.auto.commit": False})
+    consumer = Consumer({"bootstrap.servers": address(port), "group.id": "bench", "enable.auto.commit": False})
     count = len(consumer.list_topics(topic, TIMEOUT_SECONDS).topics[topic].partitions)
     return consumer, [consumer.get_watermark_offsets(TopicPartition(topic, n), TIMEOUT_SECONDS)[1] for n in range(count)]
 

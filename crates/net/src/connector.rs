@@ -10,10 +10,9 @@ use sizegate_config::{Cluster, Config, HostPort};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::deadline::{deadline_in, time_per_attempt, timed_out};
-use crate::distance::DistanceCheck;
 use crate::keepalive;
 use crate::loop_detection::SelfConnectionGuard;
-use crate::socket_buffers;
+use crate::socket_buffers::{self, ReceiveBuffer};
 use crate::stream::Stream;
 use crate::tcp::TcpStream;
 use crate::tls;
@@ -41,9 +40,8 @@ pub struct Connector {
     peer_certificate: Option<CertificateNames>,
     /// Whether `cluster.admin.tls` overrides more than the certificate, for error messages.
     has_overrides: bool,
-    /// The size of each socket's receive buffer. `None` leaves it to the kernel.
-    socket_buffer_bytes: Option<u64>,
-    distance: Option<Arc<DistanceCheck>>,
+    /// Each socket's receive buffer. `None` leaves it to the kernel.
+    buffer: Option<ReceiveBuffer>,
 }
 
 impl Connector {
@@ -60,8 +58,7 @@ impl Connector {
             certificate_key: TlsPeer::Broker.certificate_key(),
             peer_certificate: None,
             has_overrides: false,
-            socket_buffer_bytes: None,
-            distance: None,
+            buffer: None,
         })
     }
 
@@ -88,18 +85,11 @@ impl Connector {
         Self { own, ..self }
     }
 
-    /// Bounds the buffers of the connector's sockets. `None` leaves their size to the kernel.
-    pub fn with_socket_buffer(self, socket_buffer_bytes: Option<u64>) -> Self {
+    /// Bounds the buffers of the connector's sockets. `None` leaves their size to the kernel. `may_widen` prepares them for
+    /// [`WideSlots`](crate::WideSlots).
+    pub fn with_socket_buffer(self, bytes: Option<u64>, may_widen: bool) -> Self {
         Self {
-            socket_buffer_bytes,
-            ..self
-        }
-    }
-
-    /// Makes the connector warn once if its peers are so far away that its bounded buffers limit their rate.
-    pub fn with_distance_warning(self, is_enabled: bool) -> Self {
-        Self {
-            distance: is_enabled.then(Arc::default),
+            buffer: bytes.map(|bytes| ReceiveBuffer { bytes, may_widen }),
             ..self
         }
     }
@@ -165,7 +155,7 @@ impl Connector {
     async fn open(&self, to: &HostPort, handshake_timeout: Option<Duration>) -> io::Result<Stream> {
         let deadline = deadline_in(CONNECT_TIMEOUT);
         let reachable = self.reachable_address(to);
-        let (tcp, duration) = connect_tcp(reachable, deadline, &self.own, self.socket_buffer_bytes)
+        let tcp = connect_tcp(reachable, deadline, &self.own, self.buffer)
             .await
             .map_err(|error| {
                 if reachable == to {
@@ -178,10 +168,6 @@ impl Connector {
                     )
                 }
             })?;
-        if let Some((distance, buffer_bytes)) = self.distance.as_ref().zip(self.socket_buffer_bytes)
-        {
-            distance.record(duration, buffer_bytes);
-        }
         let registration = self.own.opened(tcp.local_addr()?, tcp.peer_addr()?);
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(tcp, Some(registration)));
@@ -234,13 +220,13 @@ impl fmt::Debug for Connector {
 }
 
 /// Tries each address of the host in turn, skipping the proxy's own. Each gets an equal share of the remaining time, so
-/// that one dead address does not starve the next. Also returns the duration of the successful TCP handshake.
+/// that one dead address does not starve the next.
 async fn connect_tcp(
     to: &HostPort,
     deadline: Instant,
     own: &SelfConnectionGuard,
-    buffer_bytes: Option<u64>,
-) -> io::Result<(TcpStream, Duration)> {
+    buffer: Option<ReceiveBuffer>,
+) -> io::Result<TcpStream> {
     if let Some(key) = own.key_of(to) {
         return Err(own_address_error(key));
     }
@@ -254,17 +240,16 @@ async fn connect_tcp(
         "the host name resolves to no address",
     );
     for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
-        let started = Instant::now();
-        let share = time_per_attempt(deadline.saturating_duration_since(started), untried);
+        let share = time_per_attempt(deadline.saturating_duration_since(Instant::now()), untried);
         if let Some(key) = own.key_of_socket(*address) {
             last_error = own_address_error(key);
             continue;
         }
-        match timeout(share, socket_buffers::connect(*address, buffer_bytes)).await {
+        match timeout(share, socket_buffers::connect(*address, buffer)).await {
             Ok(Ok(tcp)) => {
                 tcp.set_nodelay(true)?;
                 keepalive::enable(&tcp);
-                return Ok((tcp, started.elapsed()));
+                return Ok(tcp);
             }
             Ok(Err(error)) => last_error = error,
             Err(_) => last_error = timed_out(),

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
@@ -95,8 +96,11 @@ pub trait Socket: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {
     /// Returns the number of written bytes that the peer's host has not received (`SIOCOUTQ`).
     fn unsent_bytes(&self) -> usize;
 
-    /// Changes the size limits of the buffers.
-    fn limit_buffers(&self, limits: BufferLimits);
+    /// Changes the size that [`Socket::receive_buffer_bytes`] returns.
+    fn set_receive_buffer_bytes(&self, bytes: usize);
+
+    /// Returns the shortest round trip (`tcpi_min_rtt`).
+    fn least_round_trip(&self) -> Duration;
 
     /// Sets `SO_LINGER` to zero, so that closing this socket resets the connection.
     fn set_zero_linger(&self);

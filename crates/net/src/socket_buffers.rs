@@ -3,8 +3,12 @@
 //! The bound is set before the TCP handshake, which fixes the largest window that a connection can offer. An accepted
 //! socket inherits the bound of its listener.
 
+#[cfg(target_os = "linux")]
+mod linux;
+
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::net::TcpSocket;
@@ -23,6 +27,14 @@ const MIN_UNSENT_BYTES: u32 = 64 * 1024;
 /// The length of a listener's queue of connections. The kernel reduces it to `net.core.somaxconn`.
 const BACKLOG: u32 = 4096;
 
+/// The bound on the receive buffer of a socket that connects.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReceiveBuffer {
+    pub bytes: u64,
+    /// Whether the handshake must allow for a later [`widen`].
+    pub may_widen: bool,
+}
+
 /// Binds a listener whose connections have a receive buffer of `buffer_bytes`. `None` leaves the size to the kernel.
 pub fn listen(address: SocketAddr, buffer_bytes: Option<u64>) -> io::Result<TcpListener> {
     #[cfg(feature = "simulation")]
@@ -40,20 +52,68 @@ pub fn listen(address: SocketAddr, buffer_bytes: Option<u64>) -> io::Result<TcpL
     listener
 }
 
-/// Connects with a receive buffer of `buffer_bytes`. `None` leaves the size to the kernel.
+/// Connects with a bounded receive buffer. `None` leaves its size to the kernel.
 pub(crate) async fn connect(
     address: SocketAddr,
-    buffer_bytes: Option<u64>,
+    buffer: Option<ReceiveBuffer>,
 ) -> io::Result<TcpStream> {
+    let buffer_bytes = buffer.map(|buffer| buffer.bytes);
     #[cfg(feature = "simulation")]
     if let Some(network) = simulation::network() {
         let connecting = network.connect(address, buffer_bytes.map(simulated_limits));
         return connecting.await.map(TcpStream::Simulated);
     }
-    let stream = open(address, buffer_bytes)?.connect(address).await;
+    let socket = open(address, buffer_bytes)?;
+    // Without its lock, a buffer of the same size makes the handshake agree on a large window scale.
+    let unlocked = buffer.filter(|buffer| buffer.may_widen && linux::unlock(&socket));
+    let stream = socket.connect(address).await?;
+    if let Some(buffer) = unlocked {
+        limit(&SockRef::from(&stream), buffer.bytes);
+    }
     #[cfg(feature = "simulation")]
-    let stream = stream.map(TcpStream::from);
-    stream
+    let stream = TcpStream::from(stream);
+    Ok(stream)
+}
+
+/// Returns the shortest round trip that a connection has measured, if the system tells.
+pub(crate) fn least_round_trip(tcp: &TcpStream) -> Option<Duration> {
+    #[cfg(feature = "simulation")]
+    if let Some(socket) = tcp.simulated() {
+        return Some(socket.least_round_trip());
+    }
+    linux::least_round_trip(crate::tcp::kernel(tcp)?)
+}
+
+/// Grows a receive buffer of `narrow_bytes` so that it holds at most `max_bytes`. Returns the most that it can now hold, or
+/// `None` if it stays narrow.
+pub(crate) fn widen(tcp: &TcpStream, narrow_bytes: u64, max_bytes: usize) -> Option<usize> {
+    #[cfg(feature = "simulation")]
+    if let Some(socket) = tcp.simulated() {
+        socket.set_receive_buffer_bytes(max_bytes);
+        return Some(max_bytes);
+    }
+    let tcp = crate::tcp::kernel(tcp)?;
+    let widened = linux::widen(tcp, max_bytes);
+    if widened.is_none() {
+        limit(&SockRef::from(tcp), narrow_bytes);
+    }
+    widened
+}
+
+/// Only Linux has containers whose memory limit includes sockets, so no other system needs to widen one.
+#[cfg(not(target_os = "linux"))]
+mod linux {
+    pub(super) const fn unlock<T>(_: &T) -> bool {
+        false
+    }
+
+    pub(super) const fn least_round_trip<T>(_: &T) -> Option<std::time::Duration> {
+        None
+    }
+
+    pub(super) const fn widen<T>(_: &T, _: usize) -> Option<usize> {
+        None
+    }
 }
 
 /// Returns the size that the kernel grants for a receive buffer of `bytes`, if it is smaller.
@@ -107,9 +167,18 @@ mod tests {
 
     #[tokio::test]
     async fn both_ends_are_bounded_when_the_handshake_completes() {
-        for bytes in [64 * 1024, 100_000, 200 * 1024] {
+        for (bytes, may_widen) in [
+            (64 * 1024, false),
+            (100_000, true),
+            (200 * 1024, false),
+            (200 * 1024, true),
+        ] {
             let listener = listen(([127, 0, 0, 1], 0).into(), Some(bytes)).unwrap();
-            let connected = connect(listener.local_addr().unwrap(), Some(bytes)).await;
+            let connected = connect(
+                listener.local_addr().unwrap(),
+                Some(ReceiveBuffer { bytes, may_widen }),
+            )
+            .await;
             let (accepted, _) = listener.accept().await.unwrap();
             for stream in [connected.unwrap(), accepted] {
                 let socket = SockRef::from(crate::tcp::kernel(&stream).unwrap());
@@ -118,6 +187,34 @@ mod tests {
                 assert!((65_536..=100_000).contains(&unsent_bytes), "{unsent_bytes}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_socket_is_widened_within_its_maximum_or_stays_narrow() {
+        let (bytes, max_bytes) = (100_000, 6 << 20);
+        let listener = listen(([127, 0, 0, 1], 0).into(), None).unwrap();
+        let buffer = ReceiveBuffer {
+            bytes,
+            may_widen: true,
+        };
+        let stream = connect(listener.local_addr().unwrap(), Some(buffer))
+            .await
+            .unwrap();
+        let size = || {
+            SockRef::from(crate::tcp::kernel(&stream).unwrap())
+                .recv_buffer_size()
+                .unwrap()
+        };
+        assert!(least_round_trip(&stream).unwrap() < Duration::from_secs(1));
+        assert_eq!((widen(&stream, bytes, 150_000), size()), (None, 200_000));
+        // Linux has the option from 5.14 on.
+        let has_option = linux::unlock(&TcpSocket::new_v4().unwrap());
+        let widened = widen(&stream, bytes, max_bytes);
+        assert_eq!(
+            (widened.is_some(), size() > 2_000_000),
+            (has_option, has_option)
+        );
+        assert!((size()..=max_bytes).contains(&widened.unwrap_or(200_000)));
     }
 
     #[test]

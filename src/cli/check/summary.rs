@@ -102,6 +102,17 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
         };
         format!("holds the sockets of {about}{count} consumers{depending}{beyond}")
     }));
+    ceilings.extend(
+        memory
+            .wide_slots
+            .filter(|slots| *slots > 0)
+            .and_then(|slots| {
+                let count = memory.max_consumers_with(slots)?;
+                Some(format!(
+                    "with distant brokers, widens {slots} of them, and holds {count} in all"
+                ))
+            }),
+    );
     let ceilings = ceilings.iter().map(|ceiling| row(["", ceiling]));
     [
         row([

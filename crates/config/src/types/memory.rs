@@ -40,6 +40,14 @@ const SIDECAR_BYTES: u64 = 128 * MIB;
 /// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes in transit between the two.
 const BACKLOGGED_EXTRA_BYTES: u64 = 224 * 1024;
 
+/// The most that the receive buffer of a connection with a wide slot holds. It is the default maximum of `net.ipv4.tcp_rmem`
+/// on Linux 6.1, and carries a default consumer's Fetch response for four partitions in one round trip.
+pub const WIDE_SOCKET_BYTES: u64 = 6 * MIB;
+/// The part of the limit for each wide slot, so that slots take a tenth of it.
+const LIMIT_PER_SLOT_BYTES: u64 = 64 * MIB;
+/// The slots of a sidecar, whose consumer typically reads from three brokers.
+const MIN_WIDE_SLOTS: u64 = 3;
+
 /// The usual memory of a backlogged connection whose buffers the kernel sizes, as measured on Linux 6.1. On Linux 7.3, the
 /// receive buffer can grow to 32 MiB.
 const BACKLOGGED_SYSTEM_BYTES: u64 = 5 * MIB;
@@ -84,6 +92,8 @@ pub struct MemoryPlan {
     pub pools: MemoryPools,
     /// The size of each socket's receive buffer. `None` leaves it to the kernel.
     pub socket_buffer_bytes: Option<u64>,
+    /// The number of connections to distant brokers that may have a wide buffer. `None` unless `auto` has bounded the buffers.
+    pub wide_slots: Option<u64>,
     /// The amount by which the limit is too low for the budget.
     missing_bytes: u64,
     is_container_limit: bool,
@@ -123,6 +133,12 @@ impl MemoryPlan {
                 SocketBuffer::System => None,
                 SocketBuffer::Bytes(bytes) => Some(bytes),
             },
+            wide_slots: limit_bytes
+                .filter(|_| config.socket_buffer == SocketBuffer::Auto)
+                .map(|bytes| match bytes {
+                    ..SIDECAR_BYTES => 0,
+                    _ => (bytes / LIMIT_PER_SLOT_BYTES).max(MIN_WIDE_SLOTS),
+                }),
             limit_bytes,
             budget_bytes: config.memory_budget_bytes,
             working_bytes: None,
@@ -169,6 +185,11 @@ impl MemoryPlan {
     /// Returns the number of consumer connections whose sockets fit into the limit, if there is one. It is only an estimate
     /// if the kernel sizes the buffers.
     pub fn max_consumers(&self) -> Option<u64> {
+        self.max_consumers_with(0)
+    }
+
+    /// Like [`MemoryPlan::max_consumers`], if this many of the connections have a wide slot.
+    pub fn max_consumers_with(&self, wide: u64) -> Option<u64> {
         self.limit_bytes?;
         // Linux doubles the size of a receive buffer.
         let backlogged_bytes = self
@@ -178,7 +199,13 @@ impl MemoryPlan {
                     .saturating_mul(2)
                     .saturating_add(BACKLOGGED_EXTRA_BYTES)
             });
-        self.pools.total_bytes().checked_div(backlogged_bytes)
+        let wide_bytes = wide.saturating_mul(WIDE_SOCKET_BYTES + BACKLOGGED_EXTRA_BYTES);
+        let narrow = self
+            .pools
+            .total_bytes()
+            .saturating_sub(wide_bytes)
+            .checked_div(backlogged_bytes)?;
+        Some(narrow.saturating_add(wide))
     }
 
     /// Describes the limit and the budget in one line.
@@ -291,6 +318,23 @@ mod tests {
                 plan.socket_buffer_bytes, expected,
                 "{setting} {limit_mib:?}"
             );
+        }
+    }
+
+    #[test]
+    fn only_auto_under_a_limit_has_wide_slots() {
+        for (setting, limit_mib, expected) in [
+            ("auto", Some(127), Some(0)),
+            ("auto", Some(128), Some(3)),
+            ("auto", Some(255), Some(3)),
+            ("auto", Some(256), Some(4)),
+            ("auto", Some(768), Some(12)),
+            ("auto", None, None),
+            ("system", Some(768), None),
+            ("208KiB", Some(768), None),
+        ] {
+            let plan = plan(&format!("memory: {{socket_buffer: {setting}}}"), limit_mib);
+            assert_eq!(plan.wide_slots, expected, "{setting} {limit_mib:?}");
         }
     }
 

@@ -117,6 +117,7 @@ impl Peers {
             is_client_blocking,
             buffer_bytes.filter(|_| requests.is_inside_frame()),
         );
+        let buffer_bytes = link.upstream.wide_bytes().or(buffer_bytes);
         let mut broker_bytes = link.upstream.stream().map_or(0, |broker| {
             socket_bytes(
                 broker,

@@ -75,7 +75,7 @@ impl Session {
             stream: session.link.client,
             queue: &mut session.link.to_client,
         };
-        let broker = session.link.upstream.into_stream();
+        let broker = session.link.upstream.take_stream();
         let broker = broker.map(|stream| closing::Side {
             stream,
             queue: &mut session.link.out.to_broker,

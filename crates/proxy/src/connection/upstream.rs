@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sizegate_cluster::ClusterSession;
 use sizegate_config::HostPort;
-use sizegate_net::{Stream, deadline_in};
+use sizegate_net::{ReceiveWindow, Stream, deadline_in};
 use sizegate_protocol::wire::api::FrameHead;
 
 use super::bootstrap::{self, Connected};
@@ -48,6 +48,7 @@ const FRESH_LIST_AGE: Duration = Duration::from_secs(1);
 pub(super) struct Upstream {
     route: Route,
     connection: Connection,
+    window: ReceiveWindow,
     session: ClusterSession,
     /// Whether the connection is known to lead to the route's broker, and to no substitute.
     is_committed: bool,
@@ -69,6 +70,7 @@ impl Upstream {
         Self {
             route,
             connection: Connection::NotStarted,
+            window: ReceiveWindow::default(),
             session: shared.cluster.open_session(route == Route::Bootstrap),
             is_committed: matches!(route, Route::Bootstrap),
             address: None,
@@ -179,9 +181,22 @@ impl Upstream {
         }
     }
 
-    /// Returns the socket of a session that has ended.
-    pub(super) fn into_stream(self) -> Option<Stream> {
-        match self.connection {
+    /// Widens the socket if a Fetch response of this size calls for that.
+    #[inline]
+    pub(super) fn on_fetch_response(&mut self, frame_bytes: usize, shared: &Shared) {
+        if let (Some(slots), Connection::Open(stream)) = (&shared.wide_slots, &self.connection) {
+            slots.offer(&mut self.window, stream, frame_bytes);
+        }
+    }
+
+    /// Returns the most that the socket's receive buffer holds, if it is wide.
+    pub(super) const fn wide_bytes(&self) -> Option<usize> {
+        self.window.wide_bytes()
+    }
+
+    /// Takes the socket of a session that has ended. Its wide slot stays taken until `self` is dropped.
+    pub(super) fn take_stream(&mut self) -> Option<Stream> {
+        match std::mem::replace(&mut self.connection, Connection::NotStarted) {
             Connection::Open(stream) => Some(stream),
             Connection::NotStarted | Connection::Connecting(_) => None,
         }

@@ -47,6 +47,7 @@ impl LiveState for Shared {
             is_ready: self.readiness().is_ready(),
             certificates: self.certificates.load().to_vec(),
             unusable_brokers: outside.chain(own).chain(bootstrap).collect(),
+            wide_slots_in_use: self.wide_slots.as_ref().map(|slots| slots.in_use()),
             broker_port_conflicts: self.advertised.port_conflicts(),
         }
     }

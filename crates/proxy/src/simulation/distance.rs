@@ -1,21 +1,22 @@
-//! Tests the warning about distant brokers, whose distance a loopback socket cannot have.
+//! Tests the wide slots and their warning with distant brokers, whose distance a loopback socket cannot have.
 
 use std::io::Read as _;
-use std::time::Duration;
 
 use sizegate_config::HostPort;
+use sizegate_net::ReceiveWindow;
 
 use super::network::{Host, Network, Path};
 use super::time::Clock;
 use crate::testing::shared;
 
-/// Connects to a broker once for each round trip, in milliseconds, with a pause of a second after each.
-async fn warnings(memory: &str, round_trips_ms: &[u64]) -> Vec<String> {
-    warnings_with_pause(memory, round_trips_ms, Duration::from_secs(1)).await
-}
-
-/// Connects like [`warnings`] with another pause. Returns the warnings about socket buffers.
-async fn warnings_with_pause(memory: &str, round_trips_ms: &[u64], pause: Duration) -> Vec<String> {
+/// Offers a response of `response_bytes` to three rounds of `connections` new connections. Returns the number of slots in use in
+/// each round, and the warnings.
+async fn slots(
+    memory: &str,
+    round_trip_ms: u64,
+    connections: usize,
+    response_bytes: usize,
+) -> ([usize; 3], Vec<String>) {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
     let _guard = tracing::subscriber::set_default(subscriber.finish());
@@ -28,51 +29,69 @@ async fn warnings_with_pause(memory: &str, round_trips_ms: &[u64], pause: Durati
         host: "10.0.0.1".to_owned(),
         port: 9092,
     };
-    for round_trip_ms in round_trips_ms {
-        network.install_with(Path {
-            delay_ms: round_trip_ms / 2,
-            ..Path::LOCAL
-        });
-        shared.connector.connect(&broker).await.unwrap();
-        tokio::time::sleep(pause).await;
+    network.install(Path {
+        delay_ms: round_trip_ms / 2,
+        ..Path::LOCAL
+    });
+    let (slots, mut in_use) = (shared.wide_slots.as_ref().unwrap(), [0; 3]);
+    for count in &mut in_use {
+        let mut windows = Vec::from_iter((0..connections).map(|_| ReceiveWindow::default()));
+        for window in &mut windows {
+            slots.offer(
+                window,
+                &shared.connector.connect(&broker).await.unwrap(),
+                response_bytes,
+            );
+        }
+        *count = slots.in_use();
+        drop(windows);
+        assert_eq!(slots.in_use(), 0);
     }
     let mut text = String::new();
     log.as_file().read_to_string(&mut text).unwrap();
     let lines = text
         .lines()
         .filter(|line| line.contains("memory.socket_buffer"));
-    lines.map(str::to_owned).collect()
+    (in_use, lines.map(str::to_owned).collect())
 }
 
 #[tokio::test(start_paused = true)]
-async fn distant_brokers_cause_one_warning_if_the_memory_limit_has_bounded_the_sockets() {
-    let [warning] = &warnings("limit: 768MiB", &[40, 30, 50, 30, 30, 30]).await[..] else {
-        panic!("not exactly one warning");
+async fn a_slot_needs_a_distant_broker_and_a_response_that_exceeds_the_buffer() {
+    for (round_trip_ms, response_bytes, expected) in [
+        (4, 4_000_000, 0),
+        (6, 212_991, 0),
+        (6, 212_992, 0),
+        (6, 212_993, 3),
+    ] {
+        let found = slots("limit: 128MiB", round_trip_ms, 3, response_bytes).await;
+        assert_eq!(
+            found,
+            ([expected; 3], Vec::new()),
+            "{round_trip_ms} ms, {response_bytes} bytes"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_without_a_slot_causes_one_warning_whose_advice_helps() {
+    let (in_use, warnings) = slots("limit: 128MiB", 30, 4, 4_000_000).await;
+    let [warning] = &warnings[..] else {
+        panic!("{warnings:?}");
     };
+    assert_eq!(in_use, [3; 3]);
     // benches/README.md has 5.9 MB/s for this buffer and round trip.
-    assert!(
-        warning.contains("takes 30 ms") && warning.contains("about 6.0 MB/s"),
-        "{warning}"
+    for words in [
+        "takes 30 ms",
+        "none of the 3 wide slots",
+        "about 6.0 MB/s",
+        "one for each 64MiB",
+    ] {
+        assert!(warning.contains(words), "{warning}");
+    }
+    assert_eq!(
+        slots("limit: 256MiB", 30, 4, 4_000_000).await,
+        ([4; 3], Vec::new())
     );
-    assert_eq!(warnings("limit: 128MiB", &[10, 10, 10]).await.len(), 1);
-    for (memory, round_trips_ms) in [
-        ("limit: 128MiB", [30, 8, 30]),
-        ("limit: 128MiB, socket_buffer: 128KiB", [30; 3]),
-        ("limit: 128MiB, socket_buffer: system", [30; 3]),
-        ("limit: none", [30; 3]),
-    ] {
-        assert_eq!(warnings(memory, &round_trips_ms).await, [""; 0], "{memory}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_burst_of_slow_connects_counts_once_and_a_fast_one_always_counts() {
-    for (round_trips_ms, expected) in [
-        (vec![40; 20], 0),
-        ([vec![40, 2], vec![40; 60]].concat(), 0),
-        (vec![40; 60], 1),
-    ] {
-        let found = warnings_with_pause("limit: 128MiB", &round_trips_ms, Duration::ZERO).await;
-        assert_eq!(found.len(), expected, "{round_trips_ms:?}");
-    }
+    assert_eq!(slots("limit: 64MiB", 30, 1, 4_000_000).await.1.len(), 1);
+    assert_eq!(slots("limit: 64MiB", 2, 1, 4_000_000).await.1.len(), 0);
 }

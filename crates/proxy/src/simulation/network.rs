@@ -51,13 +51,8 @@ impl Network {
         })
     }
 
-    /// Makes the proxy on the current thread open its sockets on this network.
-    pub(super) fn install(self: &Arc<Self>) {
-        self.install_with(Path::LOCAL);
-    }
-
-    /// Like [`Network::install`], with this path from the proxy to the brokers.
-    pub(super) fn install_with(self: &Arc<Self>, path: Path) {
+    /// Makes the proxy on the current thread open its sockets on this network, with this path to the brokers.
+    pub(super) fn install(self: &Arc<Self>, path: Path) {
         simulation::install(Arc::new(ProxyHost(Arc::clone(self), path)));
     }
 

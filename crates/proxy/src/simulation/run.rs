@@ -44,7 +44,7 @@ async fn simulate(scenario: Scenario) -> History {
     // real clock. Advance the paused clock by a day, so that it is always later than that start time.
     tokio::time::sleep(Duration::from_hours(24)).await;
     let world = World::new(scenario);
-    world.network.install();
+    world.network.install(world.scenario.broker_path);
     Cluster::start(&world);
     if let Some(claims) = &world.scenario.claims {
         wakeups::install();

@@ -88,6 +88,8 @@ pub(super) struct Scenario {
     pub memory_limit_mib: Option<usize>,
     pub rules: Rules,
     pub brokers: usize,
+    /// The path from the proxy to the brokers.
+    pub broker_path: Path,
     /// The brokers' `socket.request.max.bytes`.
     pub max_request_bytes: usize,
     pub clients: Vec<ClientPlan>,
@@ -106,6 +108,7 @@ impl Scenario {
             memory_limit_mib: Some(128),
             rules: Rules::default(),
             brokers: 2,
+            broker_path: Path::LOCAL,
             max_request_bytes: 100 * MIB,
             clients: Vec::new(),
             faults: Vec::new(),

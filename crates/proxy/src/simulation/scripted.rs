@@ -2,6 +2,7 @@
 
 mod claims;
 mod closing;
+mod distant_brokers;
 mod draining;
 mod failed_copies;
 mod held_batches;

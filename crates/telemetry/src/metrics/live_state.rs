@@ -39,6 +39,8 @@ pub struct LiveSnapshot {
     pub certificates: Vec<(&'static str, u64)>,
     /// The brokers that clients cannot be routed to, by id or as `bootstrap`, each with a reason from a fixed set.
     pub unusable_brokers: Vec<(String, &'static str)>,
+    /// The number of connections that have a wide slot, or `None` if the configuration has no slots.
+    pub wide_slots_in_use: Option<usize>,
     /// The number of brokers whose port is used by another broker, or `None` if ports are not derived from ids.
     pub broker_port_conflicts: Option<usize>,
 }

@@ -284,7 +284,7 @@ fn policy_gauges(live_state: &dyn LiveState, topics: &[Arc<TopicMetrics>]) -> [M
     [limits, rules]
 }
 
-fn live_gauges(state: &LiveSnapshot) -> [MetricFamily; 7] {
+fn live_gauges(state: &LiveSnapshot) -> [MetricFamily; 8] {
     let mut unusable = MetricFamily::gauges(specs::BROKER_UNUSABLE);
     for (broker, reason) in &state.unusable_brokers {
         unusable.gauge(&[broker, reason], 1.0);
@@ -292,6 +292,10 @@ fn live_gauges(state: &LiveSnapshot) -> [MetricFamily; 7] {
     let mut conflicts = MetricFamily::gauges(specs::BROKER_PORT_CONFLICTS);
     if let Some(brokers) = state.broker_port_conflicts {
         conflicts.gauge(&[], brokers as f64);
+    }
+    let mut slots = MetricFamily::gauges(specs::WIDE_SLOTS_IN_USE);
+    if let Some(count) = state.wide_slots_in_use {
+        slots.gauge(&[], count as f64);
     }
     let mut up = MetricFamily::gauges(specs::CONTROL_PLANE_UP);
     up.gauge(&[], f64::from(state.is_control_plane_up));
@@ -307,7 +311,16 @@ fn live_gauges(state: &LiveSnapshot) -> [MetricFamily; 7] {
     for &(key, seconds) in &state.certificates {
         certificates.gauge(&[key], seconds as f64);
     }
-    [up, disabled, ready, age, unusable, conflicts, certificates]
+    [
+        up,
+        disabled,
+        ready,
+        age,
+        unusable,
+        conflicts,
+        slots,
+        certificates,
+    ]
 }
 
 fn family_gauges(families: &[FamilyAlignment]) -> [MetricFamily; 3] {

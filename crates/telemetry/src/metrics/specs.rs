@@ -227,6 +227,13 @@ pub(super) const BROKER_PORT_CONFLICTS: MetricSpec = (
     &[],
 );
 
+pub(super) const WIDE_SLOTS_IN_USE: MetricSpec = (
+    "wide_slots_in_use",
+    "Connections to distant brokers that have a wide receive buffer. Absent unless memory.socket_buffer is auto and there is \
+     a memory limit.",
+    &[],
+);
+
 pub(super) const BROKER_UNUSABLE: MetricSpec = (
     "broker_unusable",
     "1 for each broker that clients cannot be routed to, by reason: outside_node_ids (listener.node_ports.node_ids), \

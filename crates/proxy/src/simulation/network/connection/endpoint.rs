@@ -7,10 +7,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use sizegate_net::simulation::{BufferLimits, Socket};
+use sizegate_net::simulation::Socket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{Connection, End, Host, poll_if, time_of, total_of, wake};
+use super::{Connection, End, poll_if, time_of, total_of, wake};
 use crate::simulation::network::buffer::Buffer;
 use crate::simulation::time::{NEVER, Time};
 
@@ -247,12 +247,15 @@ impl Socket for Endpoint {
         self.with(|end| end.unsent_bytes())
     }
 
-    fn limit_buffers(&self, limits: BufferLimits) {
+    fn set_receive_buffer_bytes(&self, bytes: usize) {
         let mut state = self.connection.state.lock();
         let (end, peer) = state.pair(self.side);
-        end.host = Host::proxy(Some(limits));
-        wake(&mut end.writer);
+        end.host.receive_bytes = bytes;
         wake(&mut peer.sender);
+    }
+
+    fn least_round_trip(&self) -> std::time::Duration {
+        std::time::Duration::from_millis(2 * self.connection.state.lock().path.delay_ms)
     }
 
     fn set_zero_linger(&self) {

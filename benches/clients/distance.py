@@ -1,0 +1,77 @@
+"""Measures a default librdkafka consumer of a distant broker: directly, through HAProxy and through sizegate, in interleaved rounds.
+
+distance.sh provides the link, and start.sh the broker and the proxies.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections import defaultdict
+from pathlib import Path
+from statistics import median
+
+from confluent_kafka.admin import AdminClient, NewTopic
+from measure import (
+    COPYING,
+    DIRECT,
+    PARTITIONS,
+    SIZES,
+    SPLICING,
+    Case,
+    Driver,
+    driver_commands,
+    print_table,
+    write_values,
+)
+
+CASE = Case("librdkafka", SIZES[1], "none", "plaintext")
+
+
+def fill_backlog(arguments: argparse.Namespace) -> Driver:
+    """Writes the records that every consumer reads, and returns the driver of the clients."""
+    broker, values = f"{arguments.host}:{arguments.broker}", Path(arguments.directory) / "values"
+    write_values(values)
+    admin = AdminClient({"bootstrap.servers": broker})
+    admin.create_topics([NewTopic(CASE.backlog(), PARTITIONS, 1)])[CASE.backlog()].result()
+    driver = Driver([*driver_commands(arguments.jars)[CASE.client], str(values)])
+    driver.run("produce", broker, CASE.backlog(), CASE)
+    return driver
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="scripts/bench.sh distance [--before SIZEGATE]")
+    parser.add_argument("--rounds", type=int, default=5, help="the number of rounds after the warm-up (default: 5)")
+    parser.add_argument("--round-trips", nargs="+", default=["2", "20", "70"], metavar="MS", help="default: 2 20 70")
+    for internal in ("--broker", "--jars", "--directory", "--host", "--link"):
+        parser.add_argument(internal, required=True, help=argparse.SUPPRESS)
+    parser.add_argument("--routes", nargs="+", required=True, type=lambda route: route.split(","), help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    driver = fill_backlog(arguments)
+
+    def rate(proxy: str, port: str) -> float:
+        address = f"{arguments.host}:{port}" if proxy == DIRECT else port
+        return driver.megabytes_per_second("consume", address, CASE.backlog(), CASE, 1)
+
+    for proxy, _, port in arguments.routes:
+        rate(proxy, port)
+    proxies = list(dict.fromkeys(proxy for proxy, _, _ in arguments.routes))
+    rows = []
+    for round_trip in arguments.round_trips:
+        print(f"{round_trip} ms", file=sys.stderr)
+        Path(arguments.link).write_text(f"{round_trip}\n")
+        rates: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+        for _ in range(arguments.rounds):
+            for proxy, transport, port in arguments.routes:
+                rates[transport][proxy].append(rate(proxy, port))
+        for transport, samples in rates.items():
+            medians = {proxy: median(values) for proxy, values in samples.items()}
+            fastest = max(medians.get(proxy, 0) for proxy in (COPYING, SPLICING))
+            cells = {proxy: f"{value:.0f} ({value / fastest:.2f})" for proxy, value in medians.items()}
+            rows.append([f"{round_trip} ms", transport, *(cells.get(proxy, "") for proxy in proxies)])
+    print("MB per second, with the ratio to the faster HAProxy:")
+    print_table(["Round trip", "To the broker", *proxies], rows)
+
+
+if __name__ == "__main__":
+    main()

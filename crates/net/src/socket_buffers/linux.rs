@@ -1,0 +1,77 @@
+//! Linux's options that grow a receive buffer beyond `net.core.rmem_max`, without a privilege.
+
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use nix::sys::socket::{getsockopt, setsockopt};
+use socket2::SockRef;
+
+use self::options::{BufferLock, LowWaterMark, TcpInfo};
+
+/// The bit of `SO_BUF_LOCK` that keeps the kernel from resizing the receive buffer.
+const RECEIVE_LOCKED: i32 = 2;
+
+#[allow(unreachable_pub, reason = "the macro declares them")]
+mod options {
+    use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
+
+    /// `SO_BUF_LOCK` in `asm-generic/socket.h`, since Linux 5.14.
+    const SO_BUF_LOCK: i32 = 72;
+
+    sockopt_impl!(BufferLock, SetOnly, libc::SOL_SOCKET, SO_BUF_LOCK, i32);
+    sockopt_impl!(
+        LowWaterMark,
+        SetOnly,
+        libc::SOL_SOCKET,
+        libc::SO_RCVLOWAT,
+        usize
+    );
+    // The start of `struct tcp_info`, up to `tcpi_min_rtt`.
+    sockopt_impl!(
+        TcpInfo,
+        GetOnly,
+        libc::IPPROTO_TCP,
+        libc::TCP_INFO,
+        [u32; 38]
+    );
+}
+
+/// Lets the kernel resize a socket's buffers. Returns whether it has that option.
+pub(super) fn unlock(socket: &impl AsFd) -> bool {
+    setsockopt(socket, BufferLock, &0).is_ok()
+}
+
+pub(super) fn least_round_trip(socket: &impl AsFd) -> Option<Duration> {
+    // nix panics if the kernel's structure is shorter, as it is before Linux 4.6. `SO_COOKIE` is from 4.12.
+    SockRef::from(socket).cookie().ok()?;
+    let [.., microseconds] = getsockopt(socket, TcpInfo).ok()?;
+    (microseconds != u32::MAX).then(|| Duration::from_micros(microseconds.into()))
+}
+
+/// Grows the receive buffer towards `max_bytes`, and returns the most that it can hold. After a failure, it may be unlocked.
+pub(super) fn widen(socket: &impl AsFd, max_bytes: usize) -> Option<usize> {
+    let size = || SockRef::from(socket).recv_buffer_size().ok();
+    let narrow_bytes = size()?;
+    setsockopt(socket, BufferLock, &0).ok()?;
+    // The kernel makes room for the low-water mark and for the packets' overhead, which the first step measures. The second
+    // aims a little lower than the maximum, because the kernel rounds.
+    let (probe_bytes, target_bytes) = (max_bytes / 8, max_bytes.saturating_sub(max_bytes / 128));
+    setsockopt(socket, LowWaterMark, &probe_bytes).ok()?;
+    let mark_bytes =
+        size().and_then(|bytes| probe_bytes.checked_mul(target_bytes)?.checked_div(bytes));
+    let is_grown = mark_bytes.is_some_and(|bytes| setsockopt(socket, LowWaterMark, &bytes).is_ok());
+    setsockopt(socket, LowWaterMark, &1).ok()?;
+    // A lock would halve the rate on Linux 6.12, so it is set only if the kernel could exceed the maximum.
+    let ceiling_bytes = autotuning_ceiling_bytes().filter(|bytes| *bytes <= max_bytes);
+    if ceiling_bytes.is_none() {
+        setsockopt(socket, BufferLock, &RECEIVE_LOCKED).ok()?;
+    }
+    let bytes = size().filter(|bytes| is_grown && *bytes > narrow_bytes && *bytes <= max_bytes)?;
+    Some(bytes.max(ceiling_bytes.unwrap_or(0)))
+}
+
+/// Reads the size up to which the kernel grows an unlocked receive buffer.
+fn autotuning_ceiling_bytes() -> Option<usize> {
+    let sizes = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_rmem").ok()?;
+    sizes.split_whitespace().nth(2)?.parse().ok()
+}

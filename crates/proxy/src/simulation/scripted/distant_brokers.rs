@@ -1,0 +1,60 @@
+//! Tests that wide sockets count against the memory limit with their real size.
+
+use super::*;
+
+/// Returns a run in which consumers of brokers with this round trip stop reading at once.
+fn stopped_consumers(count: usize, round_trip_ms: u64) -> History {
+    let stopped = ClientPlan {
+        habit: Habit::StopReading {
+            at: START - 10,
+            duration_ms: 25_000,
+        },
+        ..client(
+            START,
+            1,
+            RequestPlan::Fetch {
+                max_bytes: 8_000_000,
+            },
+        )
+    };
+    passes(&Scenario {
+        clients: vec![stopped; count],
+        broker_path: Path {
+            delay_ms: round_trip_ms / 2,
+            ..Path::LOCAL
+        },
+        ..Scenario::sidecar()
+    })
+}
+
+/// Returns the highest number of sockets that held over 5 MiB at one time.
+fn wide_sockets(history: &History) -> usize {
+    let counts = history.samples.iter().map(|sample| {
+        sample
+            .socket_bytes
+            .iter()
+            .filter(|(_, bytes)| *bytes > 5 * MIB)
+            .count()
+    });
+    counts.max().unwrap()
+}
+
+#[test]
+fn only_three_of_a_sidecars_consumers_get_a_slot_and_only_at_a_distance() {
+    assert_eq!(wide_sockets(&stopped_consumers(5, 6)), 3);
+    assert_eq!(wide_sockets(&stopped_consumers(5, 4)), 0);
+}
+
+#[test]
+fn the_documented_number_of_stopped_consumers_fits_with_every_slot_taken_and_more_are_closed() {
+    let closed = |history: &History| {
+        history
+            .sessions
+            .iter()
+            .filter(|it| it.close_reason == "backlogged")
+            .count()
+    };
+    let documented = stopped_consumers(126, 20);
+    assert_eq!((wide_sockets(&documented), closed(&documented)), (3, 0));
+    assert!(closed(&stopped_consumers(200, 20)) > 0);
+}
