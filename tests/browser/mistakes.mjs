@@ -70,7 +70,8 @@ await run({
 
   "a log that is too long and an unknown topic are marked at their fields": async (open) => {
     const page = await open({ hash: "#/explain", mayFail: true });
-    await submit(page, { "Error message": "a line of the log\n".repeat(11_000) });
+    await paste(page, `${"a line of the log ".repeat(11)}\n`.repeat(1_000));
+    await submit(page);
     assert.match(await markAt(page, "Error message"), /give only the error's own lines/);
     assert.equal(await page.locator(".outcome").count(), 0);
     await submit(page, { "Error message": "MESSAGE_TOO_LARGE", Topic: "no-such-topic" });

@@ -21,6 +21,7 @@ const failingPlace = {
       const page = await open({ width, height: 740 });
       const alert = await text(alerts(page).first());
       assert.ok(alert.includes(`${place} is failing. Cause: `), alert);
+      assert.match(alert, phase === "store" ? /Not a directory/ : /could not be written in time/);
       assert.match(alert, cure);
       assert.match(alert, new RegExp(`${topic}: \\d+ batch(es)? failed, client scanner`));
       assert.match(await text(page.locator("#summary")), /^Degraded/);

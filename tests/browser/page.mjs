@@ -80,8 +80,10 @@ await run({
   "blocked and refused topics come first, with a bar, a share and a source for every gate": async (open) => {
     const page = await open();
     assert.equal(await page.getByRole("row").nth(1).getByRole("link").innerText(), deposits);
-    const first = page.getByRole("row").nth(2);
-    assert.equal(await first.getByRole("link").innerText(), topic);
+    const alerted = new Set(await page.locator(".groups > li > strong > a").allInnerTexts());
+    assert.ok(alerted.has(topic));
+    assert.deepEqual((await page.locator("tbody .name").allInnerTexts()).slice(1, alerted.size + 1), [...alerted]);
+    const first = row(page, topic);
     const gates = first.locator(".gates li");
     const words = await gates.allInnerTexts();
     const limits = (await json(`/api/v1/topics?topic=${topic}`)).topics[0].limits;

@@ -62,6 +62,12 @@ impl Failure {
         StoreCode::parse(&self.code)
     }
 
+    /// Describes the failure for readers who may not see the log. A request's URL could be signed, so each is left out.
+    pub fn without_urls(&self) -> String {
+        let text = self.to_string();
+        Vec::from_iter(text.split(' ').filter(|word| !word.contains("://"))).join(" ")
+    }
+
     /// Returns the fields for the log.
     pub fn log_fields(&self) -> FailureFields<'_> {
         FailureFields {
@@ -239,5 +245,20 @@ fn one_line(text: &str) -> String {
     match words.char_indices().nth(MAX_TEXT_CHARS) {
         Some((at, _)) => format!("{}…", words.get(..at).unwrap_or_default()),
         None => words,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_description_for_the_page_has_no_url() {
+        let text = "Error performing PUT https://store.example/a?sig=secret in 2s - for url (https://store.example/a?sig=secret)";
+        let failure = Failure::new(FailureClass::Config, "403", text);
+        assert_eq!(
+            failure.without_urls(),
+            "403: Error performing PUT in 2s - for url"
+        );
     }
 }

@@ -78,7 +78,7 @@ fn a_broken_store_is_named_in_every_view_until_it_works_again() {
 
 #[test]
 fn a_side_topic_without_a_leader_is_named_in_every_view_until_it_has_one() {
-    let mut kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+    let mut kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().apart([2]));
     kafka.create_topic("logs", 1, 1, &[]);
     kafka.create_topic("oversized", 1, 1, &[("max.message.bytes", "8000000")]);
     let second = kafka.add_broker();

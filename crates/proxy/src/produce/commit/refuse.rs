@@ -235,9 +235,12 @@ impl Evaluator {
             }
             OffloadError::Failed(failure) => {
                 log.log_failure(&topic.name, outcome, failure.log_fields());
-                // The failure's text can quote a request's URL, so only the log has it.
-                let cause = format!("{}, a {} error", failure.code, failure.class.label());
-                self.note_failed_write(Destination::Store, topic, batch.client, &cause);
+                self.note_failed_write(
+                    Destination::Store,
+                    topic,
+                    batch.client,
+                    &failure.without_urls(),
+                );
                 let text = format!(
                     "sizegate: the batch is too large to store in Kafka, and its values could not be written to the \
                      object store in time ({}); retry the request",
