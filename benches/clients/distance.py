@@ -11,32 +11,33 @@ from collections import defaultdict
 from pathlib import Path
 from statistics import median
 
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from librdkafka_driver import check_delivery, flush
 from measure import (
     COPYING,
     DIRECT,
+    LOAD_BYTES,
     PARTITIONS,
-    SIZES,
     SPLICING,
     Case,
     Driver,
+    Size,
     driver_commands,
     print_table,
-    write_values,
 )
 
-CASE = Case("librdkafka", SIZES[1], "none", "plaintext")
+CASE = Case("librdkafka", Size("100 kB", "large", 100_000, 0), "none", "plaintext")
 
 
-def fill_backlog(arguments: argparse.Namespace) -> Driver:
-    """Writes the records that every consumer reads, and returns the driver of the clients."""
-    broker, values = f"{arguments.host}:{arguments.broker}", Path(arguments.directory) / "values"
-    write_values(values)
+def fill_backlog(broker: str) -> None:
+    """Fills the partitions evenly and with small batches, so that each Fetch response has about 4 MB."""
     admin = AdminClient({"bootstrap.servers": broker})
     admin.create_topics([NewTopic(CASE.backlog(), PARTITIONS, 1)])[CASE.backlog()].result()
-    driver = Driver([*driver_commands(arguments.jars)[CASE.client], str(values)])
-    driver.run("produce", broker, CASE.backlog(), CASE)
-    return driver
+    producer = Producer({"bootstrap.servers": broker, "batch.num.messages": 1})
+    for number in range(LOAD_BYTES // CASE.size.record_bytes):
+        producer.produce(CASE.backlog(), bytes(CASE.size.record_bytes), partition=number % PARTITIONS, on_delivery=check_delivery)
+    flush(producer)
 
 
 def main() -> None:
@@ -47,7 +48,8 @@ def main() -> None:
         parser.add_argument(internal, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--routes", nargs="+", required=True, type=lambda route: route.split(","), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-    driver = fill_backlog(arguments)
+    fill_backlog(f"{arguments.host}:{arguments.broker}")
+    driver = Driver(driver_commands(arguments.jars)[CASE.client])
 
     def rate(proxy: str, port: str) -> float:
         address = f"{arguments.host}:{port}" if proxy == DIRECT else port

@@ -26,7 +26,7 @@ near() {
     local dir far
     dir=$(mktemp -d)
     mkfifo "$dir/delay" "$dir/ready"
-    unshare --net sh -c 'echo >"$0" && exec sleep infinity' "$dir/ready" &
+    unshare --net sh -c 'echo && exec sleep infinity >/dev/null' >"$dir/ready" &
     far=$!
     read -r <"$dir/ready"
     "$1" -B benches/clients/link.py "$dir/delay" >"$dir/ready" &

@@ -329,6 +329,7 @@ fn every_documented_sizegate_command_parses() {
             let words: Vec<&str> = parts
                 .flat_map(|(part, is_quoted)| part.split(move |c| c == ' ' && !is_quoted))
                 .filter(|word| !word.is_empty())
+                .take_while(|word| *word != ">")
                 .collect();
             let is_command = words.first() == Some(&"sizegate")
                 && words.get(1).is_some_and(|word| {

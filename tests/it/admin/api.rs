@@ -68,7 +68,7 @@ async fn topics_are_listed_by_name_with_their_limits_and_sources() {
             "topic_config": {"segment_bytes": {"min": "16MiB"}, "brokers": false}, "codecs": null,
             "batches": null,
             "last": {"batch_bytes": 5_000, "uncompressed_bytes": null, "record_bytes": null, "estimate_bytes": null},
-            "largest": null, "gates": [], "at_least_gates": [], "unmeasured_records": 0,
+            "largest": null, "largest_sent": null, "gates": [], "at_least_gates": [], "unmeasured_records": 0,
         }])
     );
     assert_eq!(
