@@ -93,7 +93,7 @@ const CASES: [(&str, &[(&str, &str)]); 10] = [
             (
                 "DescribeConfigs on all topics",
                 "check=2 align=2 explain=2 explain-logs=2 explain-set=0 explain-proxy=2 scan=0 probe=2 list=1 list-logs=1 \
-                 redrive-logs=2 doctor=1 retention=2 erase=1",
+                 redrive-logs=2 doctor=1 retention=2 verify=0 erase=1",
             ),
         ],
     ),
