@@ -54,7 +54,7 @@ fn the_documented_number_of_stopped_consumers_fits_with_every_slot_taken_and_mor
             .filter(|it| it.close_reason == "backlogged")
             .count()
     };
-    let documented = stopped_consumers(126, 20);
+    let documented = stopped_consumers(127, 20);
     assert_eq!((wide_sockets(&documented), closed(&documented)), (3, 0));
     assert!(closed(&stopped_consumers(200, 20)) > 0);
 }

@@ -81,6 +81,7 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
     for patterns in [
         &["*", "ml.*", "ml.blo?", "shop.*", "pay.*"][..],
         &["ml.*", "pay.*", "*.t1", "*"],
+        &["ml.*", "ml.blob", "shop.*", "pay.*", "*"],
     ] {
         let scanned = run(kafka, &[&["scan"], patterns].concat(), &kept);
         assert!(
@@ -107,6 +108,11 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
 
         let (_, printed) = scanned.out.split_once("\nrules:\n").unwrap();
         assert!(printed.contains("\nfamilies:"), "{printed}");
+        assert_eq!(
+            printed.contains(r#"topics: ["ml.blob"]"#),
+            patterns.contains(&"ml.blob"),
+            "{printed}"
+        );
         let enforced = format!("{kept}{printed}");
         let added = Vec::from_iter(findings(kafka, &enforced).difference(&before).cloned());
         assert!(added.is_empty(), "seed {seed}: {added:#?}\n{enforced}");
