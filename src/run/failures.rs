@@ -63,8 +63,7 @@ pub(super) fn failures(shared: &Shared, config: &Config) -> Vec<FailureView> {
     let operations = shared
         .metrics
         .claims()
-        .view(|_| None)
-        .store
+        .store_views()
         .into_iter()
         .filter_map(|view| {
             Some(FailureView {

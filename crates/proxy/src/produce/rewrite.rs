@@ -178,7 +178,7 @@ impl Rewriter {
         turn: &Mutex<Turn>,
     ) -> Outcome {
         let offload_error = |error| {
-            super::commit::senders::note_violation(
+            super::commit::senders::note_largest(
                 &batch.topic.metrics,
                 &batch.measured,
                 &self.client,

@@ -187,7 +187,8 @@ impl ClaimMetrics {
         held
     }
 
-    fn store_views(&self) -> Vec<StoreView> {
+    /// Returns the statistics of each store operation that has been used.
+    pub fn store_views(&self) -> Vec<StoreView> {
         StoreOperation::ALL
             .iter()
             .zip(&self.operations)

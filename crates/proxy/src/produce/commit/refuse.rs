@@ -77,7 +77,7 @@ impl Evaluator {
         let flagged = flagged_records(error_code, fails_whole, header, &violation, client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.refused.inc();
-        senders::note_violation(&metrics, measured, client);
+        senders::note_largest(&metrics, measured, client);
         if is_loop {
             metrics.loops.inc();
         }
@@ -121,7 +121,7 @@ impl Evaluator {
         let (topic, client) = (&measured.topic, batch.client);
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
-        senders::note_violation(&metrics, measured, client);
+        senders::note_largest(&metrics, measured, client);
         let may_offload = !matches!(measured.attempt.as_deref(), Some(Attempt::Outlives(_)));
         let is_inherited = topic.policy.is_inherited(&violation);
         let (would_divert, note) = if is_inherited {

@@ -18,12 +18,12 @@ pub(crate) fn note_batch(metrics: &TopicMetrics, measured: &Measured, client: &C
         .is_some_and(|size| size.bytes() > MIN_SENDER_BYTES)
         || facts.seen.is_some()
     {
-        note_violation(metrics, measured, client);
+        note_largest(metrics, measured, client);
     }
 }
 
-/// Like [`note_batch`], for a batch of any size.
-pub(crate) fn note_violation(metrics: &TopicMetrics, measured: &Measured, client: &ClientInfo) {
+/// Notes the largest record of a batch of any size.
+pub(crate) fn note_largest(metrics: &TopicMetrics, measured: &Measured, client: &ClientInfo) {
     note_record(metrics, largest_record(measured), client);
 }
 
