@@ -3,16 +3,10 @@
 // url= kcat= bootstrap= strict= watched=
 
 import { OPTIONS, assert, assertAccessible, run } from "./driver.mjs";
+import { answer, field, submit } from "./form.mjs";
 import { api, produce, text } from "./traffic.mjs";
 
 const { strict, watched } = OPTIONS;
-const field = (page, label) => page.getByLabel(label, { exact: true });
-const answer = (page) => page.getByRole("region", { name: "Answer" });
-
-async function submit(page, fields = {}) {
-  for (const [label, value] of Object.entries(fields)) await field(page, label).fill(value);
-  await page.getByRole("button", { name: "Explain" }).click();
-}
 
 /** Returns the text at a field that is marked as wrong. */
 const markAt = (page, label) => text(field(page, label).and(page.locator("[aria-invalid]")).locator("+ .wrong"));

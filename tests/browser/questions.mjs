@@ -3,17 +3,11 @@
 // url= kcat= bootstrap= strict= logs= side= watched=
 
 import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, go, run } from "./driver.mjs";
+import { answer, field, submit } from "./form.mjs";
 import { api, produce, text, untilFocusedOnScreen } from "./traffic.mjs";
 
 const { strict, logs, side, watched } = OPTIONS;
-const field = (page, label) => page.getByLabel(label, { exact: true });
-const answer = (page) => page.getByRole("region", { name: "Answer" });
 const verdict = (page, words) => answer(page).locator(".outcome").filter({ hasText: words });
-
-async function submit(page, fields = {}) {
-  for (const [label, value] of Object.entries(fields)) await field(page, label).fill(value);
-  await page.getByRole("button", { name: "Explain" }).click();
-}
 
 async function assertRejected(page, label, words) {
   await page.getByRole("alert").filter({ hasText: words }).waitFor();
