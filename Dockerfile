@@ -6,7 +6,7 @@
 # `make dist` builds the same image without Docker. The binary is statically linked with glibc, whose allocator is several
 # times faster than musl's with multiple threads. It resolves names itself, from /etc/hosts and /etc/resolv.conf.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 # The commit that `sizegate --version` reports. The build context has no .git directory.
 ARG COMMIT=unknown

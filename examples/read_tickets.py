@@ -15,23 +15,22 @@ It is 2 if an argument is wrong, or if Kafka or the store fails.
 To use this in your own consumer, call Reader.redeem. The steps are those of docs/reference/ticket-format.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import hashlib
 import hmac
+import io
 import json
 import re
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from compression import zstd
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import boto3
-import zstandard
 from botocore.exceptions import BotoCoreError, ClientError
 from confluent_kafka import (
     OFFSET_BEGINNING,
@@ -154,8 +153,8 @@ def decode(stored: bytes, ticket: Mapping[str, Any]) -> bytes:
     require(max(len(stored), ticket.get("encSize", 0)) <= size, "the object is larger than its value", "corrupt")
     if "enc" in ticket:
         try:
-            value = read_at_most(zstandard.ZstdDecompressor().stream_reader(stored).read, size + 1)
-        except zstandard.ZstdError as error:
+            value = read_at_most(zstd.ZstdFile(io.BytesIO(stored)).read, size + 1)
+        except (zstd.ZstdError, EOFError) as error:
             raise TicketError("corrupt", str(error)) from error
     require(len(value) == size, "the value has the wrong size", "corrupt")
     require(hashlib.sha256(value).hexdigest() == ticket["sha256"], "the value has the wrong SHA-256", "corrupt")

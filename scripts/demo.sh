@@ -30,7 +30,7 @@ columns() {
 # prepare   builds and downloads, each only if need be
 prepare() {
   need_java
-  need mvn maven
+  need_maven
   [ -n "${SIZEGATE_BIN:-}" ] || { need_rust && need cc build-essential; }
   say "Fetching Kafka $version (first run only)"
   start_download fetch

@@ -26,13 +26,8 @@ need() {
   echo "sizegate's scripts need '$tool'. Install it and run again, for example:" >&2
   echo "  Debian, Ubuntu:  sudo apt-get install $*" >&2
   case $tool in
-    java | javac) echo "  any system:      a JDK, 17 or newer, on the PATH" >&2 ;;
-    mvn) echo "  any system:      Apache Maven 3.8 or newer on the PATH" >&2 ;;
-    node | npm) echo "  any system:      Node.js 20 or newer on the PATH" >&2 ;;
-    python3) echo "  any system:      Python 3.9 or newer with venv on the PATH" >&2 ;;
     cc) echo "  any system:      a C compiler on the PATH" >&2 ;;
     script) echo "  Fedora:          sudo dnf install util-linux-script" >&2 ;;
-    go) echo "  any system:      Go 1.26 or newer on the PATH" >&2 ;;
   esac
   exit 2
 }
@@ -69,27 +64,23 @@ finish_download() {
   [ $status -eq 0 ] || exit 2
 }
 
-# A JDK (java and javac), 17 or newer: brokers of Kafka 4 are compiled for 17.
-need_java() {
-  need java default-jdk-headless
-  need javac default-jdk-headless
-  local major
-  major=$(java -version 2>&1 | sed -n 's/.*version "\([0-9]*\).*/\1/p' | head -1)
-  if [ "${major:-0}" -lt 17 ]; then
-    echo "Java ${major:-?} is on the PATH; Kafka 4 needs 17 or newer (Debian, Ubuntu: openjdk-17-jdk-headless)" >&2
-    exit 2
-  fi
-}
-
-# Rust, as new as Cargo.toml asks for. Not from the system's packages, which are older and would only fail later.
-need_rust() {
-  local wanted have
-  wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-  have=$(cargo --version 2>/dev/null | sed -n 's/^cargo \([0-9.]*\).*/\1/p')
-  [ "$(printf '%s\n' "$wanted" "${have:-0}" | sort -V | head -1)" = "$wanted" ] && return 0
-  echo "sizegate needs Rust $wanted or newer${have:+, and $have is on the PATH}. Install it from https://rustup.rs and run again." >&2
+# need_release NAME WANTED HAVE SOURCE   exits unless version HAVE is at least WANTED. The toolchains do not come from the
+# system's packages, which are older and would only fail later.
+need_release() {
+  [ "$(printf '%s\n' "$2" "${3:-0}" | sort -V | head -1)" = "$2" ] && return 0
+  echo "sizegate needs $1 $2 or newer${3:+, and $3 is on the PATH}. Install it from $4 and run again." >&2
   exit 2
 }
+
+# release_of COMMAND...   prints the first version number in the command's output, or nothing if the command fails.
+release_of() { "$@" 2>/dev/null </dev/null | sed -n '1s/^[^0-9]*\([0-9][0-9.]*\).*/\1/p' || true; }
+
+need_rust() { need_release Rust "$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)" "$(release_of cargo --version)" https://rustup.rs; }
+need_java() { need_release JDK 25 "$(release_of javac --version)" https://adoptium.net; }
+need_maven() { need_release Maven 3.10 "$(release_of mvn --batch-mode --version)" https://maven.apache.org; }
+need_python() { need_release Python 3.14 "$(release_of python3 --version)" https://www.python.org; }
+need_node() { need_release Node.js 26 "$(release_of node --version)" https://nodejs.org; }
+need_go() { need_release Go 1.27 "$(release_of go version)" https://go.dev; }
 
 # need_test_toolchains SUITE   checks the tools that a suite of scripts/test/suite.sh needs in addition to Rust.
 need_test_toolchains() {
@@ -98,12 +89,11 @@ need_test_toolchains() {
   need setpriv util-linux
   [ "$1" != fast ] || return 0
   need_java
-  need mvn maven
+  need_maven
   [ "$1" != core ] || return 0
-  need python3 python3 python3-venv
-  need node nodejs npm
-  need npm npm
-  need go golang-go
+  need_python
+  need_node
+  need_go
   need openssl openssl
 }
 
@@ -165,8 +155,7 @@ npm_modules() {
     exec 9>".cache/.lock-${1//\//-}"
     flock 9
     if ! cmp -s "$lock" "$env/.complete"; then
-      need node nodejs npm
-      need npm npm
+      need_node
       rm -rf "$env"
       mkdir -p "$env"
       cp "$2/package.json" "$lock" "$env"
@@ -187,9 +176,8 @@ python_venv() {
     exec 9>".cache/.lock-${1//\//-}"
     flock 9
     if ! cmp -s "$wanted" "$env/.complete"; then
-      need python3 python3 python3-venv
+      need_python
       rm -rf "$env"
-      python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
       python3 -m venv "$env" >&2
       PIP_DISABLE_PIP_VERSION_CHECK=1 "$env/bin/pip" install --quiet --no-input --only-binary :all: \
         --cache-dir .cache/pip -r "$wanted" >&2 </dev/null
@@ -234,7 +222,7 @@ run_go() {
 
 build_go() {
   local root=$2 name=$3 binaries=$4
-  need go golang-go
+  need_go
   rm -rf .cache/go/"$name"-*
   mkdir -p "$binaries"
   (cd "$1" && run_go "$root" build -ldflags=-w -o "$binaries/" ./...) >&2

@@ -19,7 +19,7 @@ need_helm() {
   use_conda kubernetes-helm "${HELM_VERSION:-4.2.0}" && return
   PATH=$PATH:$PWD/.cache/tools/helm
   command -v helm >/dev/null && return
-  need go golang-go
+  need_go
   GOBIN=$PWD/.cache/tools/helm go install helm.sh/helm/v3/cmd/helm@v3.22.0 >&2
 }
 

@@ -25,7 +25,7 @@ jobs:
     # assumes this Rust version and C library. --init reaps the processes that tests leave to exit on their own.
     # The memory limit checks that no test depends on it.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size 1g --memory 14g
     env:
       CARGO_INCREMENTAL: "0"
@@ -37,15 +37,20 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install -y --no-install-recommends default-jdk-headless maven python3-venv zstd
+          apt-get install -y --no-install-recommends zstd
           rustup component add clippy rustfmt
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: 25}
+      - uses: stCarolas/setup-maven@v5
+        with: {maven-version: 3.10.3}
+      - uses: actions/setup-python@v6
       - uses: actions/setup-go@v6
         with:
           go-version-file: tests/clients/go/go.mod
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       # The scripts take pinned builds of ShellCheck, cargo-deny and cargo-machete from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:

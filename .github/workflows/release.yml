@@ -17,7 +17,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -38,15 +38,15 @@ jobs:
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - name: Install the tools
         run: |
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
+          rustup toolchain install 1.100 --profile minimal
+          rustup default 1.100
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends buildah uidmap
       - uses: azure/setup-helm@v4
       # Image names must be in lower case.
       - run: IMAGE_REPOSITORY="ghcr.io/${GITHUB_REPOSITORY,,}" make dist
       - uses: actions/setup-java@v5
-        with: {distribution: temurin, java-version: 17}
+        with: {distribution: temurin, java-version: 25}
       # The ci workflow covers the Dockerfile and the Compose file.
       - run: sudo env "PATH=$PATH" CONTAINER_ENGINE=podman scripts/release/check-containers.sh image package
       # The chart and the sidecar example are the same on both architectures.

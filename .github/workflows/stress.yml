@@ -18,7 +18,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -29,7 +29,7 @@ jobs:
     timeout-minutes: 90
     # The environment is that of ci.yml, whose caches this workflow restores.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size 1g
     env:
       CARGO_INCREMENTAL: "0"
@@ -41,14 +41,19 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install -y --no-install-recommends default-jdk-headless maven python3-venv zstd
+          apt-get install -y --no-install-recommends zstd
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: 25}
+      - uses: stCarolas/setup-maven@v5
+        with: {maven-version: 3.10.3}
+      - uses: actions/setup-python@v6
       - uses: actions/setup-go@v6
         with:
           go-version-file: tests/clients/go/go.mod
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: Swatinem/rust-cache@v2
         with:
           shared-key: ci-extended

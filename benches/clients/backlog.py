@@ -3,8 +3,6 @@
 Each measurement starts a new proxy, so that no value is cached. The consumers are the drivers of measure.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -3,8 +3,6 @@
 distance.sh provides the link, and start.sh the broker and the proxies.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import defaultdict

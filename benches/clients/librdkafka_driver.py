@@ -1,7 +1,5 @@
 """Runs loads with librdkafka and its default settings. measure.py starts it, and describes its commands."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -4,8 +4,6 @@ It prints a line once the devices exist. Each line in the FIFO sets the round tr
 offloads, the link passes segments of up to 64 KiB, and it loses none.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select

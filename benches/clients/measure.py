@@ -9,8 +9,6 @@ with a line of JSON:
   each record was due until it was acknowledged, and until it was consumed.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

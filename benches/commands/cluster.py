@@ -1,7 +1,5 @@
 """Fills the broker and the store for one size of the benchmark, through a proxy that has no delay."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Measures every command and API route at a usual size and at ten times that size, with 20 ms to the broker and the store."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -4,8 +4,6 @@ A request is the data that a client sends after a response, or at the start of i
 trip deeper than the deepest that had been answered when it began. That overestimates the trips of independent work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import suppress

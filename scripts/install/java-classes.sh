@@ -39,7 +39,7 @@ compile() {
   rm -rf ".cache/classes/$set_name-"*
   mkdir -p "$classes"
   # The source path brings Cli.java, by which every program reads its arguments and prints.
-  javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC --release 17 -proc:none -Xlint:all,-serial -Werror \
+  javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC --release 25 -proc:none -Xlint:all,-serial -Werror \
     -cp "$(scripts/install/kafka-libs.sh "$release" "$jars")/*" -sourcepath tests/clients/java -d "$classes" "$sources"/*.java >&2
   if [ -d "$sources/META-INF" ]; then cp -r "$sources/META-INF" "$classes"; fi
 }

@@ -38,7 +38,7 @@ fetch() {
   flock 9
   if ! cmp -s "$pom" "$dir/.complete"; then
     need_java
-    need mvn maven
+    need_maven
     echo "fetching the $name jars of Kafka $version" >&2
     rm -rf "$dir" "$dir.jsa"
     # Maven ends both its streams with a reset of colours that it never set.

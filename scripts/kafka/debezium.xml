@@ -8,14 +8,14 @@
   <packaging>pom</packaging>
   <properties>
     <kafka.version>4.3.0</kafka.version>
-    <debezium.version>3.4.1.Final</debezium.version>
+    <debezium.version>3.8.0.Final</debezium.version>
   </properties>
   <build>
     <plugins>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>

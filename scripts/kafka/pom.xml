@@ -8,8 +8,8 @@
   <packaging>pom</packaging>
   <properties>
     <kafka.version>4.3.0</kafka.version>
-    <log4j.version>2.25.3</log4j.version>
-    <spring-kafka.version>4.0.7</spring-kafka.version>
+    <log4j.version>2.26.1</log4j.version>
+    <spring-kafka.version>4.2.1</spring-kafka.version>
   </properties>
   <dependencies>
     <dependency>
@@ -23,7 +23,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>

@@ -35,13 +35,13 @@ lint_shell() {
 lint_python() {
   local python
   python=$(python_venv lint/python scripts/lint/requirements.txt)
-  "$python" -m ruff check --quiet --no-cache "$@"
+  "$python" -m ruff check --target-version py314 --quiet --no-cache "$@"
 }
 
 lint_mypy() {
   local python
   python=$(python_venv lint/python scripts/lint/requirements.txt)
-  "$python" -m mypy --strict --python-version 3.9 --no-error-summary --cache-dir .cache/lint/mypy "$@"
+  "$python" -m mypy --strict --python-version 3.14 --no-error-summary --cache-dir .cache/lint/mypy "$@"
 }
 
 lint_javascript() {
@@ -67,7 +67,7 @@ lint_types() (
 # go vet works on whole packages, so findings in a package's exempt files are dropped.
 lint_go() {
   local root=$PWD status=0 directory output
-  need go golang-go
+  need_go
   while read -r directory; do
     output=$(cd "$directory" && run_go "$root" vet . 2>&1) && continue
     grep -v -e '^#' -e '^go: downloading' <<<"$output" | sed -E "s|^(\./)?([^/: ]+\.go:)|$directory/\2|" |

@@ -34,8 +34,8 @@ fail() { echo "check-deploy: $*" >&2 && exit 1; }
 module() { go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p'; }
 
 install_tools() {
-  need go golang
-  need python3 python3
+  need_go
+  need_python
   python3 -c 'import yaml' 2>/dev/null || install_packages python3-yaml
   need_api_server
 }

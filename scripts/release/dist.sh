@@ -28,7 +28,7 @@ fail() { echo "dist: $*" >&2 && exit 1; }
 need dpkg-deb dpkg
 need strip binutils
 need buildah buildah
-need python3 python3
+need_python
 need_helm
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)

@@ -10,7 +10,7 @@ cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/lib.sh
 . scripts/lib.sh
 need buildah buildah
-need python3 python3
+need_python
 umask 022
 
 work=$(mktemp -d)

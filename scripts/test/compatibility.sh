@@ -96,7 +96,7 @@ one() {
 framework() {
   local jars
   jars=$(scripts/install/kafka-libs.sh 4.3.0 "$1")
-  javac --release 17 -proc:none -cp "$jars/*" -sourcepath tests/compatibility/java/client -d "$dir/java-$1" \
+  javac --release 25 -proc:none -cp "$jars/*" -sourcepath tests/compatibility/java/client -d "$dir/java-$1" \
     tests/clients/java/Cli.java "tests/compatibility/java/$1"/*.java
   echo "$dir/java-$1:$jars/*"
 }
@@ -172,7 +172,7 @@ one aiokafka "$(version_of aiokafka tests/clients/python/requirements.txt)" \
 one kafkajs "$(node_version_of kafkajs)" \
   env "NODE_PATH=$modules" node tests/compatibility/node/client.mjs client=kafkajs
 one platformatic "$(node_version_of @platformatic/kafka)" \
-  env "NODE_PATH=$modules" "$modules/node/bin/node" tests/compatibility/node/client.mjs client=platformatic
+  env "NODE_PATH=$modules" node tests/compatibility/node/client.mjs client=platformatic
 one franz-go "$(go_version_of franz-go)" "$go" client=franz
 one kafka-go "$(go_version_of kafka-go)" "$go" client=kafka-go
 one sarama "$(go_version_of sarama)" "$go" client=sarama

@@ -3,8 +3,6 @@
 Arguments: BOOTSTRAP TOPIC STOP_FILE. scripts/release/kubernetes/count.py describes the output.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from functools import partial

@@ -5,8 +5,6 @@ Usage: ticket_vectors.py FILE
 Prints one JSON line per case, with the result, the value and the keys that were read from the store.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import sys

@@ -157,7 +157,7 @@ fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
         .build();
     let whole = response([plain, packed].concat().into());
     let random = sizegate_test_support::batch::random(4 * 120, 7);
-    for chunk in random.chunks_exact(4) {
+    for chunk in random.as_chunks::<4>().0 {
         let mut changed = whole.clone();
         let at = 8 + usize::from(u16::from_be_bytes([chunk[0], chunk[1]])) % (changed.len() - 8);
         match chunk[2] % 4 {

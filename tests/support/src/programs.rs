@@ -142,10 +142,10 @@ impl Program {
         program
     }
 
-    /// Prepares a script in `tests/clients/node` that uses @platformatic/kafka, with the newer Node.js that this needs.
+    /// Prepares a script in `tests/clients/node` that uses @platformatic/kafka.
     pub fn platformatic(file: &str) -> Self {
         let modules = script("install/platformatic-env.sh", &[]);
-        let mut program = Self::new(file, &modules.join("node/bin/node").display().to_string());
+        let mut program = Self::new(file, "node");
         program.command.env("NODE_PATH", modules);
         program
             .command

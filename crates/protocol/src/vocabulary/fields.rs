@@ -44,7 +44,7 @@ impl Field {
                 .filter(|it| text.starts_with(it))
                 .max_by_key(|it| it.len())
         };
-        let name = Some(text).filter(|_| is_whole);
+        let name = is_whole.then_some(text);
         let value = match self {
             Self::Gate => label(&mut Gate::ALL.iter().map(|it| it.label())),
             Self::Source => label(&mut LimitSource::ALL.iter().map(|it| it.label())),

@@ -51,7 +51,7 @@ impl Connected {
 enum Abandoned {
     NoConnection(io::Error),
     /// It closed the connection, sent something else, or stayed silent.
-    NoAnswer(Connected),
+    NoAnswer(Box<Connected>),
 }
 
 /// Returns the ApiVersions request at the front of `queued`, if all of it is there.
@@ -91,7 +91,7 @@ pub(super) async fn connect(
             // No broker did better: the session deals with this one as with any broker that misbehaves.
             Abandoned::NoAnswer(connected) => {
                 shared.cluster.note_connect_failure();
-                return Ok(connected);
+                return Ok(*connected);
             }
             Abandoned::NoConnection(error) => last = error,
         }
@@ -133,7 +133,7 @@ async fn attempt(
     if is_answer {
         Ok(connected)
     } else {
-        Err(Abandoned::NoAnswer(connected))
+        Err(Abandoned::NoAnswer(Box::new(connected)))
     }
 }
 

@@ -1,4 +1,4 @@
-// Sends given records with @platformatic/kafka, all in one batch. Node.js 22.22 or newer.
+// Sends given records with @platformatic/kafka, all in one batch.
 //
 // bootstrap= topic= records=FILE [codec=none|gzip|snappy|lz4|zstd]
 //

@@ -23,7 +23,7 @@ impl Server {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let recorded = Arc::clone(&requests);
         tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..usize::MAX {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let request = read_request(&mut stream).await;
                 let (status, body) = script(&request, number);

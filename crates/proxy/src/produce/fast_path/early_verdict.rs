@@ -50,7 +50,7 @@ pub(crate) struct AcceptedRequest {
     pub broker_responds: bool,
     request_bytes: u64,
     /// The batches. There are none if the request passes unmeasured.
-    parts: SmallVec<[(Measured, i32); 1]>,
+    parts: SmallVec<(Measured, i32), 1>,
 }
 
 impl AcceptedRequest {
@@ -138,7 +138,7 @@ impl Evaluator {
         &mut self,
         input: &[u8],
         topics: &mut TopicCache,
-    ) -> Option<SmallVec<[(Measured, i32); 1]>> {
+    ) -> Option<SmallVec<(Measured, i32), 1>> {
         if self.acks() == Acks::Invalid || !self.duplicates.is_unique(input, &self.layout).ok()? {
             return None;
         }

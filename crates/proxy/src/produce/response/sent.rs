@@ -118,7 +118,7 @@ impl Measured {
 
 /// The forwarded batches of one request. Dropping this counts those that [`StoredTally::take`] has not, as unacknowledged.
 #[derive(Debug, Default)]
-pub(crate) struct SentBatches(SmallVec<[SentBatch; 1]>);
+pub(crate) struct SentBatches(SmallVec<SentBatch, 1>);
 
 impl SentBatches {
     /// Creates an empty list with capacity for this many partitions.
@@ -128,7 +128,7 @@ impl SentBatches {
 
     /// Creates the list for a single-partition request.
     pub(crate) fn of(sent: SentBatch) -> Self {
-        Self(SmallVec::from_buf([sent]))
+        Self(SmallVec::from([sent]))
     }
 
     #[inline]

@@ -64,7 +64,7 @@ impl Kept<'_> {
 pub(super) fn converted(batch: &ToRewrite, compression: Option<CompressionType>) -> Option<Codec> {
     match compression? {
         CompressionType::Stored(codec) => {
-            Some(codec).filter(|_| batch.measured.facts.codec != Some(codec))
+            (batch.measured.facts.codec != Some(codec)).then_some(codec)
         }
         CompressionType::Producer => None,
     }
