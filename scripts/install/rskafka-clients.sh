@@ -15,7 +15,7 @@ binaries=$PWD/$build/bin-$key
 compile() {
   need_rust
   # Cargo compares file times, so it could take the programs of another checkout for current.
-  rm -rf $build/bin-* $build/debug/.fingerprint/compatibility-rskafka-*
+  rm -rf $build/bin-* $build/debug/build/compatibility-rskafka
   cargo build --locked --quiet --manifest-path $sources/Cargo.toml --target-dir $build >&2 </dev/null
   mkdir "$binaries"
   cp $build/debug/{compatibility-rskafka,follow} "$binaries"

@@ -33,27 +33,27 @@ fn run(script: &str) -> String {
 #[test]
 fn a_ci_run_has_the_dependencies_of_a_sharing_checkout_but_neither_takes_the_others_own_crates() {
     let output = run(r#"
-        mkdir -p a/.cache/kafka a/target/debug/.fingerprint/{tokio-1,sizegate-proxy-1}
+        mkdir -p a/.cache/kafka a/target/debug/build/{tokio,sizegate-proxy}
         make -s -C a share-cache >/dev/null
         mkdir a/.cache/later
-        stub make 'echo $(ls .cache) $(ls target/debug/.fingerprint); mkdir -p target/debug/.fingerprint/sizegate-2; exit 1'
+        stub make 'echo $(ls .cache) $(ls target/debug/build); mkdir -p target/debug/build/sizegate; exit 1'
         CI=true ci/.ci/run lint || echo "failed with $?"
-        echo $(ls a/target/debug/.fingerprint) $(find ci -type l)
+        echo $(ls a/target/debug/build) $(find ci -type l)
     "#);
-    assert_eq!(output, "kafka later tokio-1\nfailed with 1\ntokio-1\n");
+    assert_eq!(output, "kafka later tokio\nfailed with 1\ntokio\n");
 }
 
 #[test]
 fn a_second_checkout_may_share_the_cache_only_after_the_first() {
     let output = run(r#"
         a/scripts/shared-cache.sh share && a/scripts/shared-cache.sh share
-        mkdir -p a/target/debug/.fingerprint/{tokio-1,sizegate-1} b/target/debug
+        mkdir -p a/target/debug/build/{tokio,sizegate} b/target/debug
         b/scripts/shared-cache.sh share || echo "refused with $?"
         rm a/target
         b/scripts/shared-cache.sh share
-        echo kept: $(ls b/target/debug/.fingerprint).
+        echo kept: $(ls b/target/debug/build).
     "#);
-    for words in ["refused with 2", "/a already does", "kept: tokio-1."] {
+    for words in ["refused with 2", "/a already does", "kept: tokio."] {
         assert!(output.contains(words), "{output}");
     }
 }

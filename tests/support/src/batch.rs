@@ -295,7 +295,15 @@ pub fn compress(codec: Codec, plain: &[u8]) -> Vec<u8> {
         }
         Codec::Snappy => snap::raw::Encoder::new().compress_vec(plain).unwrap(),
         Codec::Lz4 => {
-            let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+            use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
+            // Like @platformatic/kafka, this chooses the block size by the size of the input.
+            let block_size = match plain.len() {
+                0..=65_536 => BlockSize::Max64KB,
+                65_537..=262_144 => BlockSize::Max256KB,
+                _ => BlockSize::Max4MB,
+            };
+            let info = FrameInfo::new().block_size(block_size);
+            let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
             encoder.write_all(plain).unwrap();
             encoder.finish().unwrap()
         }

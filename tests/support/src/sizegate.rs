@@ -28,9 +28,9 @@ pub fn program() -> &'static str {
         let path = match std::env::var_os("SIZEGATE_BIN") {
             Some(path) => repo().join(path),
             None => {
-                // Test binaries are in `deps`, one level below the binary.
+                // Test binaries are in `build/PACKAGE/HASH/out` below the binary's folder.
                 let test = std::env::current_exe().unwrap();
-                let path = test.parent().unwrap().with_file_name("sizegate");
+                let path = test.ancestors().nth(5).unwrap().join("sizegate");
                 build_if_needed(path.parent().unwrap());
                 path
             }
