@@ -18,7 +18,7 @@ size_kib() { du -sk "$1" | cut -f 1; }
 
 # Cargo compares file times, so it could take the crates that another checkout has built for those of this one.
 invalidate_own_crates() {
-  rm -rf "$shared"/target/debug/build/{sizegate,sizegate-*,loopback} "$shared"/.cache/rskafka/debug/build/compatibility-rskafka
+  rm -rf "$shared"/target/debug/build/{sizegate,sizegate-*,loopback} "$shared"/{target,.cache/rskafka}/debug/build/compatibility-rskafka
 }
 
 share() {

@@ -18,7 +18,7 @@ def main() -> None:
     producer = Producer({"bootstrap.servers": options["bootstrap"], **settings})
     failed: list[int] = []
 
-    def on_delivery(index: int, error: "KafkaError | None", _message: Message) -> None:
+    def on_delivery(index: int, error: KafkaError | None, _message: Message) -> None:
         if error is not None:
             failed.append(index)
 
