@@ -24,7 +24,7 @@ const WOULD_OFFLOAD: &str =
 
 /// The words that refer to `explain`. Users paste a refusal into a shell between
 /// double quotes, so our text must have no backtick, `$` or `!`.
-const RUN_EXPLAIN: &str = "run sizegate explain --error with this message.";
+pub(super) const RUN_EXPLAIN: &str = "run sizegate explain --error with this message.";
 
 const RAISE_SOURCE: &str =
     "MirrorMaker 2 resets the topic's settings, so raise the limit of its source topic first.";

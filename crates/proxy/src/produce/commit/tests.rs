@@ -224,10 +224,13 @@ impl Case {
         self.kinds.extend(is_reached.then_some(kind));
     }
 
-    /// Checks that every sentence is one of the twin's, and that only advice and details are missing.
+    /// Checks that every sentence is one of the twin's or replaces its remedy, and that only advice and details are missing.
     fn check_sentences(&mut self, twin: &str) -> Outcome {
         let text = self.refused.record.text.clone();
-        let (own, all) = (sentences(&text), sentences(twin));
+        let (own, mut all) = (sentences(&text), sentences(twin));
+        let is_advice_missing = !all.is_subset(&own);
+        let replacement = "For the remedy, run sizegate explain --error with this message. ";
+        all.extend(is_advice_missing.then(|| replacement.to_owned()));
         require(own.is_subset(&all), "a sentence is cut")?;
         require(
             !text.contains(['`', '$', '!']),
@@ -261,7 +264,7 @@ impl Case {
         self.reach("two limits", limits == 2);
         self.reach("three limits", limits >= 3);
         self.reach("a family", self.says("family member"));
-        self.reach("advice left out", own.len() < all.len());
+        self.reach("advice left out", is_advice_missing);
         self.reach("a shortened name", self.says("…"));
         self.reach("a reference to explain", self.says("explain --error"));
         Ok(())

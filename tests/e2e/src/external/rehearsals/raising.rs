@@ -180,9 +180,14 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
             ]
             .map(str::to_owned);
             // The warning about franz-go's other records leaves no room for the rule, which `explain` then states.
+            let lead = if refusal["topic"] == setup.topic {
+                "Offloading cannot shrink small records. For the remedy,"
+            } else {
+                "(ProducerBatchMaxBytesFn) if it has no large records. Otherwise,"
+            };
             let reference = [
                 "franz-go also fails the records that wait behind this batch",
-                "(ProducerBatchMaxBytesFn) if it has no large records. Otherwise, run sizegate explain --error with this",
+                &format!("{lead} run sizegate explain --error with this"),
             ]
             .map(str::to_owned);
             for words in if client == Client::FranzGo {
