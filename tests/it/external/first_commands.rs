@@ -68,7 +68,7 @@ fn without_linux_or_a_tool_the_commands_say_so_before_they_build() {
     let checkout = checkout();
     for (hidden, targets, message) in [
         ("flock", "demo up test", "needs Linux"),
-        ("mvn", "demo test", "need 'mvn'"),
+        ("mvn", "demo test", "needs Maven 3.10 or newer. Install"),
         ("script", "test test-fast", "need 'script'"),
     ] {
         // Link every program on the PATH into one folder, except for the hidden one.

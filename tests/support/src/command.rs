@@ -103,7 +103,7 @@ pub fn shell(script: &str) -> Command {
     let python = programs::script("install/python-env.sh", &[]);
     let kcat = programs::script("install/debian.sh", &["kcat"]);
     let kafka = programs::script("install/kafka-distribution.sh", &[crate::LATEST_KAFKA]);
-    let folders = [
+    let [sizegate, kafka, python, kcat] = [
         super::sizegate::program().into(),
         kafka.join("bin/kafka-topics.sh"),
         python,
@@ -111,9 +111,10 @@ pub fn shell(script: &str) -> Command {
     ]
     .map(|program| program.parent().unwrap().display().to_string());
     let mut command = Command::new("bash");
+    // kcat's folder comes last, because it can be /usr/bin, whose other programs must not hide newer ones.
     command.args([
         "-ec",
-        &format!("export PATH='{}':$PATH\n{script}", folders.join(":")),
+        &format!("export PATH='{sizegate}:{kafka}:{python}':$PATH:'{kcat}'\n{script}"),
     ]);
     command
 }

@@ -27,12 +27,7 @@ func main() {
 	config := sarama.NewConfig()
 	// A busy controller takes longer than the 3 s that it is given otherwise.
 	config.Admin.Timeout = 30 * time.Second
-	// From 2.4 on this client sends AlterConfigs in version 2, without the tagged fields of its configs: brokers close on
-	// it, and so does sizegate.
 	config.Version = sarama.V2_3_0_0
-	if options["version"] == "new" {
-		config.Version = sarama.V3_6_0_0
-	}
 	admin, err := sarama.NewClusterAdmin(strings.Split(options["bootstrap"], ","), config)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -102,26 +102,6 @@ fn the_terraform_provider_shows_the_refusal_on_update_but_only_the_code_on_creat
     sizegate.log_line(&["gate=config", &other, "20,971,520"]);
 }
 
-/// With `version=new`, sarama sends a malformed AlterConfigs request, whose configs are encoded in the wrong place.
-#[test]
-fn a_malformed_alter_configs_request_closes_the_connection_as_at_the_broker() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
-    let sizegate = Sizegate::start(kafka, RULE);
-    let topic = kafka.topic("gov", 1, &[]).name;
-    let told = [kafka.bootstrap(), sizegate.bootstrap()].map(|bootstrap| {
-        let output = Program::go("saramaadmin")
-            .arg("bootstrap", bootstrap)
-            .arg("version", "new")
-            .arg(
-                "steps",
-                format!("replace:{topic}:max.message.bytes:20971520"),
-            )
-            .run();
-        output.lines[0]["text"].clone()
-    });
-    assert_eq!(told, ["EOF", "EOF"]);
-}
-
 /// Runs the main classes of `kafka-topics.sh` and `kafka-configs.sh`.
 #[test]
 fn kafkas_own_tools_show_why_a_config_was_not_set() {

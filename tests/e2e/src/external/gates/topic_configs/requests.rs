@@ -123,3 +123,26 @@ fn config_requests_are_forwarded_unchecked_if_no_rule_restricts_configs() {
     );
     assert_eq!(sizegate.metrics().sum("config_requests_total", &[]), 0.0);
 }
+
+/// sarama 1.61 sends such a request: `AlterConfigs` in version 2, without the tagged fields of its configs.
+#[test]
+fn a_malformed_alter_configs_request_closes_the_connection_as_at_the_broker() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let sizegate = Sizegate::start(kafka, RULE);
+    let topic = kafka.topic("gov", 1, &[]).name;
+    let compact = |text: &str| [&[text.len() as u8 + 1], text.as_bytes()].concat();
+    let frame = |config_tags: &[u8]| {
+        let header = [0, 33, 0, 2, 0, 0, 0, 1, 0, 0, 0];
+        let resource = [&[2, 2][..], &compact(&topic), &[2]].concat();
+        let config = [compact(MAX), compact("70000")].concat();
+        let body = [&header[..], &resource, &config, config_tags, &[0, 0, 0]].concat();
+        [&(body.len() as u32).to_be_bytes()[..], &body].concat()
+    };
+    for address in [kafka.bootstrap(), sizegate.bootstrap()] {
+        let mut connection = Connection::open(address);
+        connection.send_bytes(&frame(&[0]));
+        assert!(connection.read_frame().is_ok());
+        connection.send_bytes(&frame(&[]));
+        assert!(connection.is_closed_within(HANG_TIMEOUT));
+    }
+}
