@@ -25,14 +25,14 @@ python=$(scripts/install/python-env.sh)
 near() {
     local dir far
     dir=$(mktemp -d)
-    mkfifo "$dir/delay" "$dir/ready"
-    unshare --net sh -c 'echo && exec sleep infinity >/dev/null' >"$dir/ready" &
+    mkfifo "$dir"/{delay,far,link}
+    unshare --net sh -c 'echo && exec sleep infinity >/dev/null' >"$dir/far" &
     far=$!
-    read -r <"$dir/ready"
-    "$1" -B benches/clients/link.py "$dir/delay" >"$dir/ready" &
+    read -r <"$dir/far"
+    "$1" -B benches/clients/link.py "$dir/delay" >"$dir/link" &
     # shellcheck disable=SC2064 # The variables are local.
     trap "kill $far $!; rm -r '$dir'" EXIT
-    read -r <"$dir/ready"
+    read -r <"$dir/link"
     ip link set far netns $far
     ip -batch - <<<$'link set lo up\naddress add 10.77.0.1/24 dev near\nlink set near up'
     nsenter -t $far -n ip -batch - <<<$'link set lo up\naddress add 10.77.0.2/24 dev far\nlink set far up'
