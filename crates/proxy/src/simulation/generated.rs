@@ -64,8 +64,9 @@ fn every_property_holds_in_generated_rewrites() {
         "failed copy",
         "failed part",
     ];
-    // The extra seed covers a record above a limit that cannot be confirmed, because the broker accepts no new connection.
-    let seeds = REWRITING_SEEDS.chain([1_799_043_899]);
+    // The first extra seed covers a record above a limit that cannot be confirmed, because the broker accepts no new connection.
+    // In the second, a batch waits only for a slow broker, which recovers from an error meanwhile.
+    let seeds = REWRITING_SEEDS.chain([1_799_043_899, 1_799_398_262]);
     check_seeds(generate_rewrites, seeds, &outcomes);
 }
 

@@ -45,7 +45,16 @@ pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     // The proxy cannot tell a retry from a batch that was still on the network when the error passed it.
     let begun_at = client.proxy_received_at(attempt.frame.start + 1);
     let forwarded_at = later.exchange.forwarded_at();
-    let has_waited = forwarded_at > client.proxy_received_at(attempt.frame.end);
+    // A broker that reads slowly delays the requests on a direct connection as much, unless the proxy has delayed one of them.
+    let is_delayed_by_proxy = history.appends.iter().any(|append| {
+        let own = append.attempt.filter(|it| *it == id || is_earlier(*it));
+        own.is_some_and(|own| {
+            let received_at = client.proxy_received_at(history.attempts[own].frame.end);
+            append.exchange.forwarded_at() > received_at.max(append.exchange.unblocked_at())
+        })
+    });
+    let has_waited =
+        is_delayed_by_proxy && forwarded_at > client.proxy_received_at(attempt.frame.end);
     let has_seen_error = (failed.iter())
         .any(|(_, append)| (begun_at + 1..forwarded_at).contains(&append.exchange.returned_at()));
     let is_behind_hold = held.iter().any(|hold| {

@@ -84,6 +84,8 @@ struct End {
     reads: Vec<(Time, usize)>,
     /// The time of each attempt to write new bytes, and the total number of bytes offered by then.
     offers: Vec<(Time, usize)>,
+    /// The time of each write, and the total number of bytes that the socket had accepted by then.
+    writes: Vec<(Time, usize)>,
     written_bytes: usize,
     is_shut_down: bool,
     has_sent_fin: bool,
@@ -124,6 +126,7 @@ impl End {
             arrivals: Vec::new(),
             reads: Vec::new(),
             offers: Vec::new(),
+            writes: Vec::new(),
             written_bytes: 0,
             is_shut_down: false,
             has_sent_fin: false,

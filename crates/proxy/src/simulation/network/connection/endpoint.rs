@@ -29,6 +29,16 @@ impl Exchange {
         self.connection.proxy_end(offered_at).unwrap_or(NEVER)
     }
 
+    /// Returns the time at which the socket had accepted all earlier requests, or 0 if there are none.
+    pub(in crate::simulation) fn unblocked_at(&self) -> Time {
+        let accepted_at = |end: &End| time_of(&end.writes, self.request_start);
+        let has_earlier = self.request_start > 0;
+        self.connection
+            .proxy_end(accepted_at)
+            .filter(|_| has_earlier)
+            .unwrap_or(0)
+    }
+
     /// Returns the time at which the proxy read the response.
     pub(in crate::simulation) fn returned_at(&self) -> Time {
         self.connection.proxy_read_at(self.response_start + 1)
@@ -93,6 +103,8 @@ impl Endpoint {
                 }
             }
             end.written_bytes += written;
+            end.writes
+                .push((self.connection.clock.now(), end.written_bytes));
             wake(&mut end.sender);
             Poll::Ready(Ok(written))
         })
