@@ -86,7 +86,6 @@ struct End {
     offers: Vec<(Time, usize)>,
     /// The time of each write, and the total number of bytes that the socket had accepted by then.
     writes: Vec<(Time, usize)>,
-    written_bytes: usize,
     is_shut_down: bool,
     has_sent_fin: bool,
     has_received_fin: bool,
@@ -127,7 +126,6 @@ impl End {
             reads: Vec::new(),
             offers: Vec::new(),
             writes: Vec::new(),
-            written_bytes: 0,
             is_shut_down: false,
             has_sent_fin: false,
             has_received_fin: false,

@@ -62,7 +62,7 @@ impl Endpoint {
         self.with(|end| Exchange {
             connection: self.connection.clone(),
             request_start: total_of(&end.reads) - frame_bytes,
-            response_start: end.written_bytes,
+            response_start: total_of(&end.writes),
         })
     }
 
@@ -88,7 +88,8 @@ impl Endpoint {
             if end.error.is_some() || end.is_shut_down {
                 return Poll::Ready(Err(end.error.unwrap_or(ErrorKind::BrokenPipe).into()));
             }
-            let offered = end.written_bytes + slices.iter().map(|it| it.len()).sum::<usize>();
+            let accepted = total_of(&end.writes);
+            let offered = accepted + slices.iter().map(|it| it.len()).sum::<usize>();
             if offered > total_of(&end.offers) {
                 end.offers.push((self.connection.clock.now(), offered));
             }
@@ -102,9 +103,8 @@ impl Endpoint {
                     written += piece.len();
                 }
             }
-            end.written_bytes += written;
             end.writes
-                .push((self.connection.clock.now(), end.written_bytes));
+                .push((self.connection.clock.now(), accepted + written));
             wake(&mut end.sender);
             Poll::Ready(Ok(written))
         })
