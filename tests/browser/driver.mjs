@@ -92,6 +92,18 @@ export async function go(page, hash) {
   await settled(page);
 }
 
+/**
+ * Goes back by one entry of the history, and waits until its view is shown. Playwright's `goBack` returns at the next change
+ * of the history, which can come before the page has handled the new address, or be the page saving its scroll position.
+ */
+export async function back(page) {
+  await page.evaluate(() => new Promise((done) => {
+    addEventListener("hashchange", () => done(), { once: true });
+    history.back();
+  }));
+  await settled(page);
+}
+
 /** Goes to a view, and returns its text on one line. */
 export async function view(page, hash) {
   await go(page, hash);

@@ -2,7 +2,7 @@
 //
 // url= topic= main= member= lingers= remedy= mistake= loans= returns= deposits=
 
-import { OPTIONS, assert, assertAccessible, assertNoBrokenWords, assertNoSidewaysScroll, go, run, settled, violations } from "./driver.mjs";
+import { OPTIONS, assert, assertAccessible, assertNoBrokenWords, assertNoSidewaysScroll, back, go, run, settled, violations } from "./driver.mjs";
 
 const { topic, main, member, lingers, remedy, mistake, loans, returns, deposits } = OPTIONS;
 const SECTIONS = ["topics", "refusals", "families", "clients", "consumers", "lingering", "claims", "explain"];
@@ -136,9 +136,11 @@ await run({
     const counted = (await json(`/api/v1/sizes?topic=${topic}`)).sizes.record;
     const numbers = await page.locator("table.plain td:nth-child(2)").allInnerTexts();
     assert.equal(numbers.reduce((sum, text) => sum + Number(text.replaceAll(",", "")), 0), counted.count);
-    await page.goBack();
-    await page.goBack();
-    await page.goBack();
+    for (const chart of ["Batches (wire size)", "Records"]) {
+      await back(page);
+      assert.equal(await page.locator(".choices [aria-current]").innerText(), chart);
+    }
+    await back(page);
     await row(page, topic).waitFor();
   },
 

@@ -2,7 +2,7 @@
 //
 // url= kcat= bootstrap= strict= logs= side= watched=
 
-import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, go, run } from "./driver.mjs";
+import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, back, go, run } from "./driver.mjs";
 import { answer, field, submit } from "./form.mjs";
 import { api, produce, text, untilFocusedOnScreen } from "./traffic.mjs";
 
@@ -57,7 +57,7 @@ await run({
     await verdict(page, "sizegate refuses it first").waitFor();
     await submit(page, { Topic: watched, "Value size": "300" });
     await verdict(page, `${watched} accepts`).waitFor();
-    await page.goBack();
+    await back(page);
     await verdict(page, "sizegate refuses it first").waitFor();
     assert.deepEqual([await field(page, "Topic").inputValue(), await field(page, "Value size").inputValue()], [strict, "70000"]);
     await page.reload();

@@ -2,7 +2,7 @@
 //
 // url= kcat= bootstrap= strict= logs= side= scans= fallback= watched= fillers=
 
-import { OPTIONS, assert, assertAccessible, go, run, settled, view } from "./driver.mjs";
+import { OPTIONS, assert, assertAccessible, back, go, run, settled, view } from "./driver.mjs";
 import { api, produce, refresh, text, untilFocusedOnScreen } from "./traffic.mjs";
 
 const { strict, logs, side, scans, fallback, watched } = OPTIONS;
@@ -96,15 +96,15 @@ await run({
     const { y } = await inView(page, name).boundingBox();
     await inView(page, name).click();
     await heading(page, name).waitFor();
-    for (const step of ["goBack", "reload"]) {
-      await page[step]();
+    for (const [step, take] of Object.entries({ back: () => back(page), reload: () => page.reload() })) {
+      await take();
       await untilFocusedOnScreen(inView(page, name));
       assert.ok(Math.abs((await inView(page, name).boundingBox()).y - y) < 2, step);
       assert.deepEqual([await page.getByLabel("Filter by name").inputValue(), await page.getByLabel("Sort by").inputValue()], ["filler", "size"]);
     }
     await go(page, "#/topics?q=other");
     await page.getByLabel("Filter by name").focus();
-    await page.goBack();
+    await back(page);
     await inView(page, name).waitFor();
     assert.equal(await page.getByLabel("Filter by name").inputValue(), "filler", "a field follows the address even if it has the focus");
   },

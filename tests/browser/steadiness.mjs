@@ -4,7 +4,7 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 
-import { OPTIONS, assert, go, run, settled, view } from "./driver.mjs";
+import { OPTIONS, assert, back, go, run, settled, view } from "./driver.mjs";
 import { api, produce, refresh, text, untilFocusedOnScreen } from "./traffic.mjs";
 
 const { strict, logs, scans, watched, config } = OPTIONS;
@@ -79,7 +79,7 @@ await run({
     await card.getByRole("link", { name: /^ID / }).click();
     await page.getByRole("heading", { level: 1, name: /^Refusal / }).waitFor();
     assert.ok(!await produce(strict, Array(30).fill(70_000), "third"));
-    await page.goBack();
+    await back(page);
     await untilFocusedOnScreen(card.getByRole("link", { name: /^ID / }));
     assert.ok(Math.abs((await card.boundingBox()).y - y) < 2, "after Back");
     await page.evaluate(() => scrollTo(0, 0));
