@@ -96,6 +96,8 @@ await run({
     const { y } = await inView(page, name).boundingBox();
     await inView(page, name).click();
     await heading(page, name).waitFor();
+    // A click saves the position. This one comes after Back has changed the address, and before the view has followed.
+    await page.evaluate(() => addEventListener("popstate", () => document.body.click(), { once: true }));
     for (const [step, take] of Object.entries({ back: () => back(page), reload: () => page.reload() })) {
       await take();
       await untilFocusedOnScreen(inView(page, name));

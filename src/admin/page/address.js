@@ -49,6 +49,18 @@ export function address(path, choices) {
 const linksTo = (href) => [...document.querySelectorAll("a")].filter((link) => link.getAttribute("href") === href && !link.closest("header"));
 
 let timer = 0;
+/** The address of the view on screen. The browser changes `location` a moment before it tells the page. */
+let shownHash = "";
+
+/**
+ * Changes the address of the view on screen, without a new entry in the history.
+ * @param {string} hash
+ * @returns {void}
+ */
+export function replaceAddress(hash) {
+  history.replaceState(history.state, "", hash);
+  shownHash = location.hash;
+}
 
 /**
  * Stores the reader's position in the current entry of the history, which a reload also keeps.
@@ -56,17 +68,19 @@ let timer = 0;
  */
 export function savePosition() {
   clearTimeout(timer);
+  if (location.hash !== shownHash) return;
   const href = document.activeElement?.getAttribute("href") ?? null;
   const nth = linksTo(href).findIndex((link) => link === document.activeElement);
   history.replaceState({ top: scrollY, href, nth, offset: linksTo(href)[nth]?.getBoundingClientRect().top }, "");
 }
 
 /**
- * Returns the position at which the reader left the current entry, or null if the entry is new.
+ * Marks the current entry as the one on screen. Returns the position at which the reader left it, or null if it is new.
  * @returns {Position | null}
  */
-export function savedPosition() {
+export function arrive() {
   clearTimeout(timer);
+  shownHash = location.hash;
   return history.state;
 }
 

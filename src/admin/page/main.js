@@ -2,7 +2,7 @@
 //
 // Invariant: a view's fields and content follow from the address, so that it can be reloaded or sent to a colleague.
 
-import { address, place, restorePosition, savePosition, savedPosition } from "./address.js";
+import { address, arrive, place, replaceAddress, restorePosition, savePosition } from "./address.js";
 import { get, getRefusals } from "./ask.js";
 import { el, link, show } from "./dom.js";
 import { fill } from "./fields.js";
@@ -46,7 +46,7 @@ let alertCount = 0;
 const NAVIGATION = {
   /** Replaces the view's choices without a new entry in the history. */
   choose(choices) {
-    history.replaceState(history.state, "", `#/${address(current.section, choices)}`);
+    replaceAddress(`#/${address(current.section, choices)}`);
     current.params = place().params;
     paint();
     // The alerts can push the result off the screen.
@@ -63,7 +63,7 @@ const NAVIGATION = {
 
 /** Shows the view that the address names. The reader returns to an earlier position, or is taken to what is new. */
 async function open(isSubmitted) {
-  const position = savedPosition();
+  const position = arrive();
   const named = place();
   const to = Object.hasOwn(VIEWS, named.section) ? named : { ...named, section: "topics", name: "" };
   const before = current?.section === to.section && current.name === to.name ? current.params : null;
