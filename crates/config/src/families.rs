@@ -2,7 +2,7 @@
 //! configuration or detected from conventional names.
 //!
 //! Invariant: main topics and members exist, no topic is a member of its own family, and a detected member never
-//! affects a limit.
+//! affects another topic's limit.
 
 mod cycles;
 mod names;
@@ -12,7 +12,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-pub use names::{ImpliedFamily, infer_family};
+pub use names::{ImpliedFamily, MemberName, infer_family, is_named_like_member, member_words};
 use sizegate_protocol::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, labelled};
 
 pub use self::topic_index::TopicIndex;
@@ -33,7 +33,7 @@ labelled! {
     Membership {
         /// Declared in the configuration.
         Configured = "configured",
-        /// Detected from its name. Such a member only causes warnings.
+        /// Detected from its name. Such a member does not constrain its main topic.
         Detected = "detected",
     }
 }
@@ -154,6 +154,29 @@ impl Families {
     /// Returns whether `topic` is the main topic or a member of a family.
     pub fn contains(&self, topic: &str) -> bool {
         self.of_main(topic).is_some() || self.of_member(topic).next().is_some()
+    }
+
+    /// Returns whether an undeclared topic that is named like a member is really a main topic: its
+    /// name ends in `error` or `errors`, and it has a detected member of its own.
+    ///
+    /// Detection still lists it as a member, so that a search for copied tickets covers it.
+    pub fn is_main_by_its_members(&self, topic: &str) -> bool {
+        if !names::ends_in_error(topic) {
+            return false;
+        }
+        let families = self.of_main(topic).into_iter().chain(self.of_member(topic));
+        let mut has_member = false;
+        for member in families.flat_map(|family| &family.members) {
+            match member.membership {
+                Membership::Configured if &*member.topic == topic => return false,
+                Membership::Configured => {}
+                Membership::Detected => {
+                    has_member |= MemberName::parse(&member.topic)
+                        .is_some_and(|name| name.possible_mains().iter().any(|it| it == topic));
+                }
+            }
+        }
+        has_member
     }
 
     /// Returns the topics of every family that is connected to `topic`, directly or through shared topics.

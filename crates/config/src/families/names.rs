@@ -1,7 +1,10 @@
 //! Derives a main topic from the name of a retry or dead-letter topic.
 //!
 //! The naming conventions are those of Spring Kafka, Spring Cloud Stream, SmallRye, Kafka's share groups and common
-//! practice. A name only yields candidates: the main topic must exist.
+//! practice. A name only yields candidates. Detection needs one of them to exist, whereas a
+//! [`MemberName`] depends on the name alone.
+
+use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 
 use super::MemberKind;
 
@@ -30,6 +33,21 @@ const PREFIXES: [(&str, MemberKind); 3] = [
     ("retry", MemberKind::Retry),
 ];
 
+/// Words that mark a dead-letter topic as its whole name or as its start. Detection ignores these
+/// names, because they often contain no main topic.
+const LEADING_WORDS: [&str; 10] = [
+    "dlq",
+    "dlt",
+    "deadletter",
+    "deadletters",
+    "deadletterqueue",
+    "deadletter-queue",
+    "dead-letter",
+    "dead-letters",
+    "dead-letterqueue",
+    "dead-letter-queue",
+];
+
 /// The characters that separate the parts of a name.
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
 
@@ -44,6 +62,141 @@ pub struct ImpliedFamily {
     pub main: String,
     /// The topic's purpose.
     pub kind: MemberKind,
+}
+
+/// The name of a topic that is named like a retry or dead-letter topic, whether or not its main
+/// topic exists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberName<'a> {
+    name: &'a str,
+    mains: Vec<String>,
+}
+
+impl<'a> MemberName<'a> {
+    /// Returns `None` unless [`is_named_like_member`].
+    pub fn parse(name: &'a str) -> Option<Self> {
+        let mut mains = parents(name)?;
+        let mut visited = 0_usize;
+        while mains.len() < MAX_ATTEMPTS
+            && let Some(main) = mains.get(visited)
+        {
+            for parent in parents(main).unwrap_or_default() {
+                if !mains.contains(&parent) {
+                    mains.push(parent);
+                }
+            }
+            visited = visited.saturating_add(1);
+        }
+        mains.truncate(MAX_ATTEMPTS);
+        Some(Self { name, mains })
+    }
+
+    /// Returns every name that the main topic could have, including the steps of a chain: `orders`
+    /// and `orders-retry-0` for `orders-retry-0-dlt`. A name such as `dlq` has none.
+    pub fn possible_mains(&self) -> &[String] {
+        &self.mains
+    }
+
+    /// Returns the name without its retry and dead-letter words, and with `x` in place of each. A
+    /// pattern that matches none of these names was written for dead letters.
+    pub fn ordinary_names(&self) -> Vec<String> {
+        let mut names = self.mains.clone();
+        names.retain(|main| !is_named_like_member(main));
+        // In `error-log-dlq`, the word `error` belongs to the main topic's name.
+        let keeps_errors = names.iter().any(|main| dashed(main).contains("error"));
+        names.push(with_words_replaced(self.name, keeps_errors));
+        names
+    }
+}
+
+/// Returns whether a topic is named like a retry or dead-letter topic.
+pub fn is_named_like_member(topic: &str) -> bool {
+    parents(topic).is_some()
+}
+
+/// Returns the words that mark a member at the end of a name, after a separator.
+pub fn member_words() -> impl Iterator<Item = &'static str> {
+    SUFFIXES.into_iter().map(|(word, _)| word)
+}
+
+/// Returns whether a name ends in a word that ordinary topics have too.
+pub(super) fn ends_in_error(topic: &str) -> bool {
+    let lower = topic.to_ascii_lowercase();
+    lower.ends_with("error") || lower.ends_with("errors")
+}
+
+/// Returns the names that remain without one retry or dead-letter word, or `None` if there is no
+/// such word.
+fn parents(name: &str) -> Option<Vec<String>> {
+    // A client can send a name of any length.
+    if name.len() > MAX_TOPIC_NAME_BYTES {
+        return None;
+    }
+    let detected = all_candidates(name).map(|(candidates, _)| candidates);
+    let Some(rest) = without_leading_word(name) else {
+        return detected;
+    };
+    let mut parents = detected.unwrap_or_default();
+    if !rest.is_empty() && !parents.iter().any(|parent| parent == rest) {
+        parents.push(rest.to_owned());
+    }
+    Some(parents)
+}
+
+/// Removes the longest of the [`LEADING_WORDS`] and the separators after it.
+fn without_leading_word(name: &str) -> Option<&str> {
+    let dashed = dashed(name);
+    let words = LEADING_WORDS
+        .into_iter()
+        .filter(|word| dashed.starts_with(word) && is_word_boundary(name, word.len()));
+    let length = words.map(str::len).max()?;
+    Some(name.get(length..)?.trim_start_matches(SEPARATORS))
+}
+
+/// Replaces each retry or dead-letter word with `x`.
+fn with_words_replaced(name: &str, keeps_errors: bool) -> String {
+    let dashed = dashed(name);
+    let mut words = Vec::from_iter(member_words().chain(LEADING_WORDS));
+    words.retain(|word| !(keeps_errors && word.starts_with("error")));
+    let mut replaced = String::new();
+    let mut word_end = 0;
+    for (at, letter) in name.char_indices() {
+        if at < word_end {
+            continue;
+        }
+        let rest = dashed.get(at..).unwrap_or_default();
+        let ends = words
+            .iter()
+            .filter(|word| rest.starts_with(**word))
+            .map(|word| at.saturating_add(word.len()));
+        match ends.filter(|end| is_word_boundary(name, *end)).max() {
+            Some(end) if is_word_boundary(name, at) => {
+                replaced.push('x');
+                word_end = end;
+            }
+            _ => replaced.push(letter),
+        }
+    }
+    replaced
+}
+
+/// Returns whether a word can start or end at this position: next to anything but a letter, or at
+/// a capital that starts a word, as in `ordersDLQ` and `DLQOrders`.
+fn is_word_boundary(name: &str, at: usize) -> bool {
+    let Some((before, after)) = name.split_at_checked(at) else {
+        return false;
+    };
+    if !before.ends_with(char::is_alphabetic) || !after.starts_with(char::is_alphabetic) {
+        return true;
+    }
+    let is_capitalised = after.chars().nth(1).is_some_and(char::is_lowercase);
+    after.starts_with(char::is_uppercase)
+        && (before.ends_with(char::is_lowercase) || is_capitalised)
+}
+
+/// Returns a name in lowercase with dashes as its separators, which preserves every position.
+fn dashed(name: &str) -> String {
+    name.to_ascii_lowercase().replace(SEPARATORS, "-")
 }
 
 /// Returns the main topic and the purpose that the name of a retry or dead-letter topic implies. The main topic is the
@@ -87,7 +240,7 @@ fn all_candidates(name: &str) -> Option<(Vec<String>, MemberKind)> {
 /// Removes a word from the middle of a name (`payment-deadletter.v1.events`), or one that a capital letter sets off
 /// (`TopUpEventsDeadLetter`). `error` does not count here, because ordinary names contain it.
 fn without_inner_word(name: &str) -> Option<(String, MemberKind)> {
-    let dashed = name.to_ascii_lowercase().replace(SEPARATORS, "-");
+    let dashed = dashed(name);
     let words = SUFFIXES
         .into_iter()
         .filter(|(word, _)| !word.starts_with("error"));
@@ -274,6 +427,50 @@ mod tests {
                 None,
                 "{name}: no topic exists"
             );
+        }
+    }
+
+    #[test]
+    fn a_name_alone_gives_the_possible_main_topics_and_the_ordinary_names() {
+        for (name, main, _) in NAMES {
+            let parsed = MemberName::parse(name).unwrap();
+            assert!(parsed.ordinary_names().contains(&main.to_owned()), "{name}");
+        }
+        for (name, mains, ordinary) in [
+            ("dlq", "", "x"),
+            ("DeadLetterQueue", "", "x"),
+            ("dead_letter.queue", "", "x"),
+            ("dead-letter-orders", "orders", "orders x-orders"),
+            ("DLQOrders", "Orders", "Orders xOrders"),
+            ("shop.dlq", "shop", "shop shop.x"),
+            ("a-retry-0-dlt", "a-retry-0 a a-0", "a a-0 a-x-0-x"),
+            ("a-errors-dlq", "a-errors a", "a a-x-x"),
+            ("error-log-dlq", "error-log", "error-log error-log-x"),
+        ] {
+            let parsed = MemberName::parse(name).unwrap();
+            assert_eq!(parsed.possible_mains().join(" "), mains, "{name}");
+            assert_eq!(parsed.ordinary_names().join(" "), ordinary, "{name}");
+        }
+    }
+
+    #[test]
+    fn other_words_do_not_make_a_name_like_a_members() {
+        let too_long = "a".repeat(MAX_TOPIC_NAME_BYTES) + "-dlq";
+        let names =
+            "orders dlthub DLTHUB deadletterbox retry errors error-log orders.failed dead é";
+        for name in names.split(' ').chain([&*too_long]) {
+            assert!(!is_named_like_member(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_crafted_name_has_a_bounded_number_of_possible_main_topics() {
+        for name in [
+            format!("error.{}b", "a.".repeat(120)),
+            format!("a{}", "__b-dlq".repeat(35)),
+        ] {
+            let parsed = MemberName::parse(&name).unwrap();
+            assert_eq!(parsed.possible_mains().len(), MAX_ATTEMPTS, "{name}");
         }
     }
 
