@@ -5,6 +5,7 @@
 //! affects another topic's limit.
 
 mod cycles;
+mod declared_members;
 mod names;
 mod topic_index;
 
@@ -15,6 +16,7 @@ use std::sync::Arc;
 pub use names::{ImpliedFamily, MemberName, infer_family, is_named_like_member, member_words};
 use sizegate_protocol::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, labelled};
 
+pub use self::declared_members::{DeclaredMain, DeclaredMembers};
 pub use self::topic_index::TopicIndex;
 use crate::patterns::{MAIN, TopicPattern};
 

@@ -9,6 +9,7 @@ pub(crate) mod clients;
 pub(crate) mod codecs;
 mod decision;
 mod matcher;
+mod membership;
 mod own_topics;
 pub(crate) mod scratch;
 mod template;
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use claims::{ClaimRules, OffloadPolicy, TicketRule};
-use sizegate_config::families::Families;
+use sizegate_config::families::{DeclaredMembers, Families};
 use sizegate_config::{BatchLimit, Config, ConfiguredLimit, Decode, Limits, Mode, Rule};
 use sizegate_protocol::inspect::ContentLimits;
 use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, LIMITS, Limit, LimitSource};
@@ -45,6 +46,7 @@ pub struct Policy {
     pub frame_bytes: u64,
     /// The configuration's `families` section.
     family_config: sizegate_config::FamiliesConfig,
+    declared_members: Arc<DeclaredMembers>,
     /// The families among the most recently seen topics.
     families: Families,
     claims: Option<Arc<ClaimRules>>,
@@ -66,6 +68,7 @@ impl Policy {
             near_limit: config.near_limit,
             frame_bytes: config.listener.frame_bytes.into(),
             family_config: config.families.clone(),
+            declared_members: Arc::new(config.families.declared_members()),
             families: Families::default(),
             claims: ClaimRules::compile(config)?.map(Arc::new),
         })
@@ -230,8 +233,9 @@ impl Policy {
         let (name, topic) = (topic, policy_name(topic));
         let mut base = self.base_policy_for(topic, client);
         // The main topic may hold larger values, and refusing their dead letters would block a consumer.
-        base.offload_maximum
-            .take_if(|_| self.enforcing_mains(topic).next().is_some());
+        if !self.enforcing_mains(topic).is_empty() {
+            base.offload_maximum = None;
+        }
         let has_inherited =
             base.is_exempt && base.configured().any(|limit| limit.gate != Gate::Ratio);
         let inherited = has_inherited.then(|| TopicPolicy {
@@ -290,6 +294,7 @@ impl Policy {
                 .filter(|_| is_by_rule)
                 .or_else(|| Some(LIMITS.into())),
             headroom_bytes: 0,
+            is_shared_with_main: false,
             member_limit: None,
         };
         let sets =

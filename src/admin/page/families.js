@@ -26,9 +26,11 @@ export function fixes(members) {
   return lines.length ? el("ul", { class: "fixes" }, lines) : null;
 }
 
+const need = (gap) => (gap === 0 ? "has room for new records only" : `needs ${gap === null ? "" : `${number(gap)} `}more bytes`);
+
 const fixLine = (member, { gate, holder, gap_bytes: gap, fix }) =>
   el("li", { "data-key": `${member.topic} ${gate} ${holder}` },
-    topicLink(member.topic), ` needs ${gap === null ? "" : `${number(gap)} `}more bytes ${holder === "writer" ? "in its producer" : `at the ${gate} gate`}: `, prose(fix.text),
+    topicLink(member.topic), ` ${need(gap)} ${holder === "writer" ? "in its producer" : `at the ${gate} gate`}: `, prose(fix.text),
     fix.command ? copyable(fix.command) : null);
 
 export function body({ families }) {

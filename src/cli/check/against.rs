@@ -3,8 +3,10 @@
 //! Invariant: if the new file refuses or diverts a record that the old one accepts, a stricter group has that change, or
 //! `not_compared` says what was left out.
 
+mod automaton;
 mod effective;
 mod examples;
+mod implied;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -13,7 +15,8 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use sizegate_advice::findings::Comparison;
-use sizegate_config::{Config, HIDDEN, TopicPattern, changed_settings};
+use sizegate_config::families::is_named_like_member;
+use sizegate_config::{Config, HIDDEN, TopicPattern, changed_entries, changed_settings};
 use sizegate_policy::facts::{ClusterFacts, TopicFacts};
 use sizegate_policy::{Client, ClientRules};
 use sizegate_protocol::text::{counted, grouped, paragraph, printable};
@@ -27,6 +30,8 @@ const OVERLAPS: &str =
     "overlaps of the rules' patterns, which are too many; --cluster compares the existing topics";
 const CLIENTS: &str = "rules with `clients`, whose patterns have too many combinations";
 const FAMILIES: &str = "families that only a pattern names, except for one example each; --cluster compares the existing ones";
+const MEMBER_LIMITS: &str = "the limits of family members at the broker, which are assumed to be at least Kafka's default; --cluster \
+                             reads them";
 /// The settings that can refuse a record outside of any rule.
 const OTHER_SETTINGS: [(&str, &str); 2] = [
     (
@@ -45,6 +50,9 @@ pub(super) struct Differences {
     /// The stricter groups first, and then in the order of their first topics.
     groups: Vec<Group>,
     settings: Vec<String>,
+    /// The settings for the text, with only the changed entries of each list.
+    #[serde(skip)]
+    entries: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     not_compared: Vec<&'static str>,
     #[serde(skip)]
@@ -61,6 +69,12 @@ struct Group {
     /// The topic is invented, and stands for all that match the same patterns.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_example: bool,
+    /// The example is named like a retry or dead-letter topic.
+    #[serde(skip)]
+    is_like_member: bool,
+    /// The change is not stricter only if the members' unknown limits are large enough.
+    #[serde(skip)]
+    assumes_member_limits: bool,
     /// An example of the clients that the change concerns, unless it concerns those without a rule of their own.
     #[serde(skip_serializing_if = "Option::is_none")]
     client: Option<Identity>,
@@ -84,7 +98,7 @@ impl Differences {
     }
 
     /// Compares the policies of the names in either file, of the rules' globs as if they were names, of `*`, and of an example
-    /// for every other combination of matching patterns.
+    /// for every other combination of matching patterns, both ordinary and named like a member.
     pub(super) fn offline(old: &Config, new: &Config) -> Result<Self, String> {
         let mut differences = Self {
             is_offline: true,
@@ -108,25 +122,28 @@ impl Differences {
         let mut found = groups(configs, &unknown_topics(&named), &names, &clients)?;
 
         let examples = examples::topics(configs, &names);
-        differences
-            .not_compared
-            .extend(examples.is_none().then_some(OVERLAPS));
-        let examples = Vec::from_iter(examples.iter().flatten().map(String::as_str));
-        let all = named
-            .iter()
-            .cloned()
-            .chain(examples.iter().copied().map(Arc::from));
-        for (key, mut group) in groups(
-            configs,
-            &unknown_topics(&all.collect()),
-            &examples,
-            &clients,
-        )? {
-            group.topics.truncate(1);
-            found.entry(key).or_insert(Group {
-                is_example: true,
-                ..group
-            });
+        // If those examples are too many, so are these.
+        let like_members = match examples {
+            Some(_) => examples::like_members(configs, &names),
+            None => None,
+        };
+        if like_members.is_none() {
+            differences.not_compared.push(OVERLAPS);
+        }
+        let mut existing = named.clone();
+        for (examples, is_like_member) in [(examples, false), (like_members, true)] {
+            let examples = Vec::from_iter(examples.iter().flatten().map(String::as_str));
+            existing.extend(examples.iter().copied().map(Arc::from));
+            for (key, mut group) in
+                groups(configs, &unknown_topics(&existing), &examples, &clients)?
+            {
+                group.topics.truncate(1);
+                found.entry(key).or_insert(Group {
+                    is_example: true,
+                    is_like_member,
+                    ..group
+                });
+            }
         }
         let families = configs
             .iter()
@@ -159,6 +176,7 @@ impl Differences {
                 .chain(has_secrets.then_some(SECRETS))
                 .collect(),
             settings,
+            entries: changed_entries(old, new),
             is_offline: false,
         }
     }
@@ -172,13 +190,12 @@ impl Differences {
 
     fn set_groups(&mut self, groups: Groups) {
         self.groups = Vec::from_iter(groups.into_values());
-        (self.groups).sort_by(|a, b| {
-            (!a.is_stricter, a.is_example, &a.topics).cmp(&(
-                !b.is_stricter,
-                b.is_example,
-                &b.topics,
-            ))
-        });
+        let rank = |it: &Group| (!it.is_stricter, it.is_example, it.is_like_member);
+        self.groups
+            .sort_by(|a, b| (rank(a), &a.topics).cmp(&(rank(b), &b.topics)));
+        if self.groups.iter().any(|it| it.assumes_member_limits) {
+            self.not_compared.push(MEMBER_LIMITS);
+        }
     }
 
     /// Describes the differences in a section of their own.
@@ -190,7 +207,9 @@ impl Differences {
             } else {
                 "changed"
             };
-            let (count, label) = if group.is_example {
+            let (count, label) = if group.is_like_member {
+                ("retry and dead-letter topics".to_owned(), "  example: ")
+            } else if group.is_example {
                 (
                     "other topics that the patterns match".to_owned(),
                     "  example: ",
@@ -239,14 +258,14 @@ impl Differences {
                 text += "\nThe policy of the compared topics stays the same.\n";
             }
             text += "\nchanged settings:\n";
-            text.extend(self.settings.iter().map(|setting| format!("  {setting}\n")));
+            text.extend(self.entries.iter().map(|setting| format!("  {setting}\n")));
         }
         text.extend(
             self.not_compared
                 .iter()
                 .map(|what| paragraph("not compared: ", what)),
         );
-        text
+        text.trim_start().to_owned()
     }
 }
 
@@ -285,13 +304,14 @@ fn groups(
     }
     let ([before, after], mut groups) = (&sides, Groups::new());
     for name in names {
-        // A member can inherit a rule for some clients.
+        // A member can take its limits from its main topic's rule for some clients.
         let has_client_rules = sides
             .iter()
             .map(|side| &side.comparison.policy)
             .any(|policy| {
                 policy.rules_for_some_clients(name).next().is_some()
-                    || policy.families().of_member(name).next().is_some()
+                    || !policy.mains_of(name).is_empty()
+                    || is_named_like_member(name)
             });
         let mut seen = BTreeSet::new();
         for (client, [old, new]) in
@@ -306,14 +326,15 @@ fn groups(
             let (changes, is_stricter) = (new.changes_from(&old), new.is_stricter_than(&old));
             let text = json!(changes).to_string();
             if !changes.is_empty() && seen.insert((is_stricter, text.clone())) {
-                let (topics, client, is_example) = (Vec::new(), client.cloned(), false);
-                let group = groups.entry((is_stricter, text, client.clone()));
+                let group = groups.entry((is_stricter, text, client.cloned()));
                 let group = group.or_insert(Group {
-                    topics,
+                    topics: Vec::new(),
                     changes,
                     is_stricter,
-                    is_example,
-                    client,
+                    is_example: false,
+                    is_like_member: false,
+                    assumes_member_limits: !is_stricter && new.new_members(&old).next().is_some(),
+                    client: client.cloned(),
                 });
                 group.topics.push((*name).to_owned());
             }

@@ -73,7 +73,10 @@ pub(super) fn exemption_advice(config: &Config, policy: &Policy) -> Vec<String> 
                 && policy
                     .rule_for(&family.main)
                     .is_none_or(|main| main.name != rule.name)
-                && !policy.base_policy(&member.topic).is_exempt
+                && policy
+                    .member_policy(&member.topic)
+                    .inside_limit(Gate::Record)
+                    .is_some_and(|limit| !limit.is_shared_with_main)
             {
                 let declare = if family.enforces(member) {
                     ""

@@ -1,15 +1,15 @@
 //! Summarises a valid configuration as tables that fit a terminal.
 
 use sizegate_config::{
-    Advertise, Bounds, ClaimCheck, Clients, Codecs, Config, FamilyConfig, Mode, NamePattern,
-    Redeem, Rule, TopicConfig, TopicPattern, duration_text, size_text,
+    Advertise, BatchLimit, Bounds, ClaimCheck, Clients, Codecs, Config, FamilyConfig, Mode,
+    NamePattern, Redeem, Rule, TopicConfig, TopicPattern, duration_text, size_text,
 };
 use sizegate_protocol::text::{fitted_table, paragraph, row, table_or_list};
-use sizegate_protocol::vocabulary::{Action, ErrorCode, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
+use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, MAX_MESSAGE_BYTES, SEGMENT_BYTES};
 
 use crate::run::describe_broker_ports;
 
-pub(super) fn text(config: &Config, advice: &[String]) -> String {
+pub(super) fn text(config: &Config) -> String {
     let mut text = fitted_table(&addresses(config)) + "\n";
     let mut rules = vec![row(["RULE", "SETTING", "VALUE"])];
     rules.extend(config.rules.iter().flat_map(|rule| rule_rows(rule, config)));
@@ -19,6 +19,10 @@ pub(super) fn text(config: &Config, advice: &[String]) -> String {
         row(["", "limits", &config.limits.text()]),
     ]);
     text.push_str(&fitted_table(&rules));
+    if let Some(room) = room_text(config) {
+        text.push('\n');
+        text.push_str(&room);
+    }
     if !config.families.members.is_empty() {
         let headroom = size_text(config.families.headroom_bytes);
         let mut families = vec![row([
@@ -53,12 +57,34 @@ pub(super) fn text(config: &Config, advice: &[String]) -> String {
         text.push('\n');
         text.push_str(&table_or_list(&[vec![header], offloads].concat()));
     }
-    text.extend(
-        advice
-            .iter()
-            .map(|advice| format!("\n{}", paragraph("advice: ", advice))),
-    );
     text
+}
+
+/// Returns a paragraph for each piece of advice, each after an empty line.
+pub(super) fn advice_text(advice: &[String]) -> String {
+    let paragraphs = advice.iter().map(|advice| paragraph("advice: ", advice));
+    paragraphs.map(|text| format!("\n{text}")).collect()
+}
+
+/// Describes the room for dead letters, if any limit leaves it.
+fn room_text(config: &Config) -> Option<String> {
+    let rules = config.rules.iter();
+    let rules = rules.filter(|rule| !matches!(rule.action, Action::Divert | Action::Offload));
+    let mut sections = rules.map(|rule| &rule.limits).chain([&config.limits]);
+    let has_size_limit = sections.any(|limits| {
+        let mut inside = limits.inside();
+        matches!(limits.batch_bytes, Some(BatchLimit::Bytes(_)))
+            || inside.any(|(gate, limit)| gate != Gate::Ratio && limit.number().is_some())
+    });
+    if !config.families.detect || !has_size_limit {
+        return None;
+    }
+    let text = format!(
+        "A topic with a name like orders-dlq or orders-retry-0 that shares a rejecting limit gets its main topic's limit plus \
+         {} (families.headroom).",
+        size_text(config.families.headroom_bytes)
+    );
+    Some(paragraph("", &text))
 }
 
 fn addresses(config: &Config) -> Vec<Vec<String>> {

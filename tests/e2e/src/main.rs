@@ -34,6 +34,7 @@ mod claim_hostile;
 mod claim_tools;
 mod cli;
 mod dashboards;
+mod dead_letters;
 mod deploy;
 #[cfg(feature = "external-tests")]
 mod external;

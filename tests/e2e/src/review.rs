@@ -29,8 +29,8 @@ fn against(old: &str, new: &str) -> Value {
 
 #[test]
 fn topics_with_equal_changes_form_a_group_and_the_stricter_groups_come_first() {
-    let old = "limits: {record_bytes: 900KiB}\nrules: [{name: a, topics: [a1, a2, 'a.*', '/x.+/'], limits: {record_bytes: 1000}}]";
-    let new = "rules: [{name: a, topics: [a1, a2, 'a.*', '/y.+/'], limits: {record_bytes: 999}}]";
+    let old = "families: {detect: false}\nlimits: {record_bytes: 900KiB}\nrules: [{name: a, topics: [a1, a2, 'a.*', '/x.+/'], limits: {record_bytes: 1000}}]";
+    let new = "families: {detect: false}\nrules: [{name: a, topics: [a1, a2, 'a.*', '/y.+/'], limits: {record_bytes: 999}}]";
     let groups = json!([
         {"topics": ["a.*", "a1", "a2"], "changes": {"record_bytes": {"old": 1000, "new": 999}}, "is_stricter": true},
         {"topics": ["yx"], "changes": {"rule": {"old": null, "new": "a"}, "record_bytes": {"old": 921_600, "new": 999}},
@@ -140,7 +140,8 @@ fn a_stricter_overlap_of_patterns_is_shown_by_a_name_that_neither_file_lists() {
             format!("{dead}, {shop}"),
             format!("{shop}, {dead}"),
             "shop.dlq",
-            100,
+            // The topic now shares its rule with ordinary topics, and so gets the headroom.
+            100 + 64,
         ),
         (internal, String::new(), "x-internal", 64),
     ] {
@@ -164,6 +165,122 @@ fn a_stricter_overlap_of_patterns_is_shown_by_a_name_that_neither_file_lists() {
                 .contains(&format!("  example: {example}\n"))
         );
     }
+}
+
+#[test]
+fn less_room_for_dead_letters_is_stricter_for_a_name_like_a_members() {
+    let limits = "limits: {record_bytes: 10000}\nfamilies: ";
+    let old = format!("{limits}{{headroom: 2000}}");
+    let with_rule = |action| {
+        format!(
+            "{old}\nrules: [{{name: r, topics: ['shop.*'], action: {action}, limits: {{record_bytes: 50000}}}}]"
+        )
+    };
+    for (old, new, example, change) in [
+        (
+            old.clone(),
+            format!("{limits}{{headroom: 1000}}"),
+            "x-dlt",
+            [12_000, 11_000],
+        ),
+        (
+            old.clone(),
+            format!("{limits}{{headroom: 2000, detect: false}}"),
+            "x-dlt",
+            [12_000, 10_000],
+        ),
+        // The main topics accept more, but no longer bound their dead letters.
+        (
+            with_rule("reject"),
+            with_rule("observe"),
+            "dlq.shop.",
+            [52_000, 12_000],
+        ),
+    ] {
+        let found = against(&old, &new);
+        let group = &found["groups"][0];
+        let expected = json!({"record_bytes": {"old": change[0], "new": change[1]}});
+        assert_eq!(group["changes"], expected, "{found}");
+        assert!(
+            group["is_stricter"] == true && group["is_example"] == true,
+            "{found}"
+        );
+        assert_eq!(group["topics"], json!([example]), "{found}");
+    }
+}
+
+#[test]
+fn a_limit_that_the_old_ones_imply_is_only_a_change() {
+    let file = |rule: &str, more: &str| {
+        format!("{STORE}rules: [{{name: a, topics: [a], {rule}}}]\n{more}")
+    };
+    let family = "families: {members: [{main: a, dead_letter: [a-dlt]}]}";
+    let with = |limit: &str| format!("limits: {{record_bytes: 16000, {limit}}}");
+    let record = with("");
+    let offloading = |limits: &str| format!("{limits}, action: offload");
+    for (old, new, more, is_stricter) in [
+        (record.clone(), record.clone(), family, false),
+        (record.clone(), with("value_bytes: 16000"), "", false),
+        (record.clone(), with("value_bytes: 15000"), "", true),
+        (record.clone(), with("estimate_bytes: 17000"), "", false),
+        (record.clone(), with("estimate_bytes: 16000"), "", true),
+        // A batch holds any number of records.
+        (record.clone(), with("uncompressed_bytes: 1MiB"), "", true),
+        (
+            offloading(&record),
+            offloading(&with("key_bytes: 16000")),
+            "",
+            true,
+        ),
+        (
+            "limits: {batch_bytes: 16000}".into(),
+            "limits: {batch_bytes: 16000}".into(),
+            family,
+            true,
+        ),
+        (
+            "limits: {record_bytes: 1MiB}".into(),
+            "limits: {record_bytes: 1MiB}".into(),
+            family,
+            true,
+        ),
+    ] {
+        let found = against(&file(&old, ""), &file(&new, more));
+        let group = &found["groups"][0];
+        assert_eq!(group["topics"], json!(["a"]), "{found}");
+        assert_eq!(group["is_stricter"], is_stricter, "{new}: {found}");
+        let is_assumed = found["not_compared"]
+            .to_string()
+            .contains("limits of family members");
+        assert_eq!(is_assumed, !is_stricter && !more.is_empty(), "{found}");
+    }
+}
+
+#[test]
+fn the_text_starts_with_the_review_and_shows_only_the_changed_entries_of_a_list() {
+    let file = |bytes, mains: &[&str]| {
+        let families = mains
+            .iter()
+            .map(|main| json!({"main": main, "dead_letter": ["{main}-dlt"]}));
+        format!(
+            "rules: [{{name: r, topics: [orders], limits: {{record_bytes: {bytes}}}}}]\nfamilies: {{members: {}}}",
+            Value::from_iter(families)
+        )
+    };
+    let old = file(9_000, &["carts", "scans"]);
+    let text = check(&old, &file(8_000, &["carts", "faxes", "scans"]), &[]).out;
+    assert!(text.starts_with("stricter: "), "{text}");
+    assert!(
+        text.contains("families.members: added {main:faxes,"),
+        "{text}"
+    );
+    assert!(!text.contains("carts") && !text.contains("RULE"), "{text}");
+    assert!(
+        text.contains("is valid") && text.contains("advice: not checked"),
+        "{text}"
+    );
+    let text = check(&old, &file(9_000, &["scans", "carts"]), &[]).out;
+    assert!(text.contains("families.members: reordered\n"), "{text}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use super::checks::{CheckOutcome, Party, predict};
 use super::full_batch::{FullBatch, predict_refused_batch};
 use super::{
     Advice, BadQuestion, Check, EstimatedRecord, ExplainInputs, GateLimit, Question, SizeBasis,
-    divert, limits, remedy, text,
+    divert, limits, members, remedy, text,
 };
 use sizegate_policy::facts::UnreadFact;
 use sizegate_policy::libraries::large_values::describe_upload;
@@ -90,6 +90,9 @@ pub fn answer(question: &Question, facts: &ExplainInputs<'_>) -> Result<Answer, 
         && rows().any(|row| row.is(CheckOutcome::Refuses) && row.check.by == Party::Sizegate)
     {
         notes.push(format!("The remedy of rule \"{}\": {remedy}", rule.name));
+    }
+    if refused_by.is_some() {
+        notes.extend(predicted.and_then(|found| members::headroom_note(&case, found)));
     }
     match &case.placement {
         Some(Placement::Limited(why)) => notes.push(not_offloaded(&why.topic, why)),

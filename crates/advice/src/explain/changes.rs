@@ -135,6 +135,9 @@ impl Cure {
         let target = match (limit.source, &limit.member_limit) {
             (LimitSource::Broker, _) if gate == Gate::Frame => Target::SOCKET,
             _ if gate == Gate::Frame => Target::Frame,
+            (LimitSource::Rule, _) if limit.is_shared_with_main => {
+                Target::RuleFor(topic.to_owned(), gate)
+            }
             (LimitSource::Rule, _) => in_rule(name, topic),
             (LimitSource::Family, Some(MemberLimit::Rule(rule))) => in_rule(rule, name),
             (LimitSource::Family, Some(MemberLimit::Writer)) => Target::Writer(topic.to_owned()),

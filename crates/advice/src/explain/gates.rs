@@ -295,6 +295,7 @@ fn frame_row(case: &Case<'_>, record: &EstimatedRecord, value: u64, source: Limi
         source,
         name: None,
         headroom_bytes: 0,
+        is_shared_with_main: false,
         member_limit: None,
     };
     let mut row = gate_row(case, record, &limit, record.request_bytes);

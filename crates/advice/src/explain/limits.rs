@@ -219,8 +219,17 @@ pub(super) fn setting_name(limit: &Limit) -> String {
             }
             None => format!("the limit of family member {name}, minus headroom"),
         },
-        _ if name == LIMITS => format!("{key} in limits"),
-        _ => format!("{key} of rule \"{name}\""),
+        _ => {
+            let setting = if name == LIMITS {
+                format!("{key} in limits")
+            } else {
+                format!("{key} of rule \"{name}\"")
+            };
+            match limit.headroom_bytes {
+                0 => setting,
+                bytes => format!("{setting}, plus {} of headroom", grouped(bytes)),
+            }
+        }
     }
 }
 

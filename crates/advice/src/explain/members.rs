@@ -3,7 +3,7 @@
 use sizegate_config::Redeem;
 use sizegate_config::families::{Family, Membership};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Gate, Limit, LimitSource};
 
 use super::case::Case;
 use super::changes::{Cure, Target};
@@ -104,6 +104,39 @@ pub(super) fn misfits(case: &Case<'_>, prediction: &Prediction) -> Misfits {
         }
     }
     found
+}
+
+/// Returns a note if the question is about a dead letter that exceeds its main topic's limit plus
+/// the headroom. Raising a limit for this one record would not help the next, larger one.
+pub(super) fn headroom_note(case: &Case<'_>, prediction: &Prediction) -> Option<String> {
+    let policy = case
+        .facts
+        .policy
+        .base_policy_for(&case.question.topic, &case.client);
+    let is_exceeded = |limit: &&Limit| {
+        let is_from_main = limit.is_shared_with_main || policy.is_exempt;
+        is_from_main
+            && limit.gate != Gate::Ratio
+            && limit.gate.grows()
+            && prediction.record.alone_at(limit.gate) > limit.value
+    };
+    // A member that offloads has no fixed size for its dead letters.
+    if case.policy.offload.is_some() {
+        return None;
+    }
+    let limit = policy.configured().find(is_exceeded)?;
+    let older = if policy.is_exempt {
+        ""
+    } else {
+        " If its record is older than the limit, declare the family in families.members instead."
+    };
+    Some(format!(
+        "As a dead letter, this record exceeds its main topic's {} plus families.headroom ({} bytes together). If the \
+         error handler adds that much, for example by encoding the record as base64, raise families.headroom to cover the \
+         main topic's largest record, and run sizegate check --cluster.{older}",
+        limit.gate.limit_key(),
+        grouped(limit.value)
+    ))
 }
 
 /// Returns the cures that close an enforced family's gaps wherever `changed` lets its main topic accept larger records than

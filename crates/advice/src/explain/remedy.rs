@@ -175,11 +175,10 @@ fn members(case: &Case<'_>, caveats: &[String]) -> (AdviceState, String) {
             Fine,
             "No known limit of the retry and dead-letter topics needs a change.".to_owned(),
         );
-    } else if let Some(family) = families.of_member(topic).next() {
+    } else if let Some(main) = case.facts.policy.mains_of(topic).first() {
         format!(
-            "{topic} is a retry or dead-letter topic of {}. It receives the original records with additional \
-             headers, from a separate producer that has its own max.request.size and compression settings.",
-            family.main
+            "{topic} is a retry or dead-letter topic of {main}. It receives the original records with additional \
+             headers, from a separate producer that has its own max.request.size and compression settings."
         )
     } else if let Some(owner) = internal_topic_owner(topic, false) {
         format!(

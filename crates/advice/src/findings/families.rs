@@ -30,6 +30,12 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
             of_family.extend(open_gaps::find(comparison, family, member));
             codec_differs(comparison, family, member, &mut of_family);
         }
+        // These come last, so that a merged finding explains an open gap if there is one.
+        for member in &family.members {
+            of_family.extend(open_gaps::find_without_older_records(
+                comparison, family, member,
+            ));
+        }
         // The room for an uncompressed record is known only when no member's limit is about to be raised.
         let is_to_be_raised = |problem: &Occurrence| {
             problem.rule == FindingRule::FamilyMemberTooSmall

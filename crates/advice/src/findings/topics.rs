@@ -101,12 +101,12 @@ fn override_above_broker(
 
 /// Returns whether a rule sets this limit for its topics. A value in `limits` is a ceiling for all topics instead.
 fn is_set_by_rule(limit: &Limit) -> bool {
-    limit.name.as_deref() != Some(LIMITS) && limit.headroom_bytes == 0
+    limit.name.as_deref() != Some(LIMITS)
 }
 
 /// Returns the `batch_bytes` that a rule sets for the topic.
 fn rule_batch_limit(comparison: &Comparison<'_>, topic: &TopicFacts) -> Option<Limit> {
-    let policy = comparison.policy.member_policy(&topic.name);
+    let policy = comparison.policy.written_policy(&topic.name);
     policy
         .total(Gate::Batch)
         .filter(|limit| is_set_by_rule(limit))
@@ -122,7 +122,8 @@ fn needed_by_rule(comparison: &Comparison<'_>, topic: &TopicFacts) -> u64 {
     let record_bytes = of_records
         .map(|limit| limit.value.saturating_add(REQUEST_OVERHEAD_BYTES))
         .min();
-    let batch_bytes = rule_batch_limit(comparison, topic).map(|limit| limit.value);
+    let batch = policy.total(Gate::Batch).filter(|it| is_set_by_rule(it));
+    let batch_bytes = batch.map(|limit| limit.value);
     batch_bytes.or(record_bytes).unwrap_or(0)
 }
 

@@ -4,6 +4,8 @@
 //! practice. A name only yields candidates. Detection needs one of them to exist, whereas a
 //! [`MemberName`] depends on the name alone.
 
+use std::collections::VecDeque;
+
 use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 
 use super::MemberKind;
@@ -75,19 +77,16 @@ pub struct MemberName<'a> {
 impl<'a> MemberName<'a> {
     /// Returns `None` unless [`is_named_like_member`].
     pub fn parse(name: &'a str) -> Option<Self> {
-        let mut mains = parents(name)?;
-        let mut visited = 0_usize;
+        let mut pending = VecDeque::from(parents(name)?);
+        let mut mains = Vec::new();
         while mains.len() < MAX_ATTEMPTS
-            && let Some(main) = mains.get(visited)
+            && let Some(main) = pending.pop_front()
         {
-            for parent in parents(main).unwrap_or_default() {
-                if !mains.contains(&parent) {
-                    mains.push(parent);
-                }
+            if !mains.contains(&main) {
+                pending.extend(parents(&main).unwrap_or_default());
+                mains.push(main);
             }
-            visited = visited.saturating_add(1);
         }
-        mains.truncate(MAX_ATTEMPTS);
         Some(Self { name, mains })
     }
 
@@ -137,7 +136,7 @@ fn parents(name: &str) -> Option<Vec<String>> {
         return detected;
     };
     let mut parents = detected.unwrap_or_default();
-    if !rest.is_empty() && !parents.iter().any(|parent| parent == rest) {
+    if !rest.is_empty() {
         parents.push(rest.to_owned());
     }
     Some(parents)
@@ -443,7 +442,7 @@ mod tests {
             ("dead-letter-orders", "orders", "orders x-orders"),
             ("DLQOrders", "Orders", "Orders xOrders"),
             ("shop.dlq", "shop", "shop shop.x"),
-            ("a-retry-0-dlt", "a-retry-0 a a-0", "a a-0 a-x-0-x"),
+            ("a-retry-0-dlt", "a-retry-0 a-0-dlt a a-0", "a a-0 a-x-0-x"),
             ("a-errors-dlq", "a-errors a", "a a-x-x"),
             ("error-log-dlq", "error-log", "error-log error-log-x"),
         ] {

@@ -133,7 +133,7 @@ fn sorted_range<'s, 'a>(
 }
 
 /// Returns text that every match of a regular expression begins with; it may be empty.
-fn literal_prefix(source: &str) -> String {
+pub(super) fn literal_prefix(source: &str) -> String {
     let hir = regex_syntax::parse(source).ok();
     let prefixes = hir.map(|hir| regex_syntax::hir::literal::Extractor::new().extract(&hir));
     let common = prefixes

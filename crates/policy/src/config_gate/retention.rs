@@ -145,7 +145,11 @@ impl RetentionChange<'_> {
         let (rule, kept) = expiring?;
         let gets_no_expiring_ticket = match topic {
             // If a new topic were refused, a producer could create it with the brokers' defaults.
-            None => cluster.is_some_and(|it| it.may_read_once_created(&change.name)),
+            None => {
+                cluster.is_some_and(|it| it.may_read_once_created(&change.name))
+                    || change.manner == ConfigRequestKind::Create
+                        && uses_reference_store_unread(policy, &change.name)
+            }
             Some(topic) => is_already_protected(policy, topic),
         };
         if gets_no_expiring_ticket && policy.expiring_copies(&change.name).is_none() {
@@ -170,7 +174,7 @@ impl RetentionChange<'_> {
             );
         }
         // No value is longer than an unlimited retention.
-        let is_bounded = before.is_some_and(|before| before.min_age().is_some());
+        let is_bounded = before.is_none_or(|before| before.min_age().is_some());
         let mut deletions = ops
             .iter()
             .filter(|(_, op)| is_bounded && *op == ConfigOp::Delete);
@@ -181,8 +185,13 @@ impl RetentionChange<'_> {
              read from the brokers."
         );
         state_violation(&mut message, enforcement, change, &problem);
-        let remedy =
-            format!("Set {key} explicitly, or grant sizegate DescribeConfigs on the cluster.");
+        let alternative = match cluster {
+            Some(_) => "grant sizegate DescribeConfigs on the cluster",
+            None => {
+                "repeat the change once sizegate can read the cluster (sizegate check --cluster)"
+            }
+        };
+        let remedy = format!("Set {key} explicitly, or {alternative}.");
         message.push(Role::Remedy, remedy);
         finish(
             id(),
@@ -204,12 +213,20 @@ impl RetentionChange<'_> {
                 && is_override(**key) == Some(true)
                 && self.ops.iter().all(|(named, _)| named != *key)
         });
+        // A new topic has no override to delete. Any other may have one, unless its settings say no.
+        let is_new = self.change.manner == ConfigRequestKind::Create;
         let named = self.ops.iter().filter(|(key, op)| {
-            *op != ConfigOp::Delete || (topic.is_some() && is_override(*key) != Some(false))
+            *op != ConfigOp::Delete || (!is_new && is_override(*key) != Some(false))
         });
         let omitted = omitted.map(|key| (*key, ConfigOp::Delete));
         omitted.chain(named.cloned()).collect()
     }
+}
+
+/// Returns whether a topic's values go to the reference store if its settings cannot be read.
+fn uses_reference_store_unread(policy: &Policy, topic: &str) -> bool {
+    let placement = policy.placement(topic, |_| SettingsLookup::Denied(None));
+    placement == Some(Placement::Store(StoreKind::Reference))
 }
 
 /// Returns whether a topic already outlives the objects, so that none of its own values goes to an object that expires.

@@ -4,7 +4,7 @@
 //! A member reports the size limits that it inherits, but is exempt from them. Its main topic can hold larger records, such as
 //! older ones, and refusing their dead letters would only block a consumer. Inherited limits therefore lower nothing either.
 //!
-//! Invariant: only configured members of enforcing families change a limit. A member's limit that the headroom uses up
+//! Invariant: only configured members of enforcing families change another topic's limit. A member's limit that the headroom uses up
 //! changes nothing, because the main topic would refuse every record.
 
 use std::sync::Arc;
@@ -30,6 +30,7 @@ pub struct ReachableMember<'a> {
 impl Policy {
     /// Returns a topic's policy before it is lowered for the topic's own members. A member without a rule of its own
     /// inherits its main topic's rule limits plus headroom, or the largest such limits if it has several main topics.
+    /// A topic that is only named like a member has room for dead letters.
     pub fn base_policy(&self, topic: &str) -> TopicPolicy {
         self.base_policy_for(topic, &ClientRules::default())
     }
@@ -40,8 +41,17 @@ impl Policy {
     }
 
     /// Like [`Policy::base_policy`], for a specific client.
-    pub(crate) fn base_policy_for(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
-        self.resolve_base(topic, client, &mut Vec::new())
+    pub fn base_policy_for(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
+        let mut policy = self.resolve_base(topic, client, &mut Vec::new());
+        self.leave_room_for_dead_letters(topic, client, &mut policy);
+        policy
+    }
+
+    /// Returns a [`Policy::member_policy`] with the limits as the operator wrote them, without the
+    /// room for dead letters.
+    pub fn written_policy(&self, topic: &str) -> TopicPolicy {
+        self.resolve_base(topic, &ClientRules::default(), &mut Vec::new())
+            .without_inherited_limits()
     }
 
     /// Implements [`Policy::base_policy_for`]. `path` holds the topics being resolved, because families from different
@@ -58,7 +68,7 @@ impl Policy {
             return resolve_rules;
         }
         path.push(topic);
-        let headroom = self.families().headroom_bytes();
+        let headroom = self.family_config().headroom_bytes;
         let widened = mains
             .iter()
             .map(|main| with_headroom(self.resolve_base(main, client, path), headroom))
@@ -92,21 +102,13 @@ impl Policy {
     /// A member's first matching rule is its own unless that rule also matches one of its main topics. The limits of such a
     /// rule are meant for records that have not gained headers yet.
     fn inherited_from(&self, topic: &str, client: &ClientRules) -> Vec<&str> {
-        let mains: Vec<&str> = self.enforcing_mains(topic).collect();
+        let mains = self.enforcing_mains(topic);
         let is_own = |rule: usize| !mains.iter().any(|main| self.rule_matches(rule, main));
         if self.first_rule(topic, client).is_some_and(is_own) {
             Vec::new()
         } else {
             mains
         }
-    }
-
-    /// Returns the main topics of the families that enforce their alignment with this member.
-    pub(crate) fn enforcing_mains<'a>(&'a self, topic: &str) -> impl Iterator<Item = &'a str> {
-        let families = self.families().of_member(topic);
-        let enforcing =
-            families.filter(move |family| family.enforced().any(|member| &*member.topic == topic));
-        enforcing.map(|family| &*family.main)
     }
 
     /// Returns the topic whose rule gives `topic` its action and limits: the topic itself, or a main topic of its family.
@@ -244,6 +246,7 @@ fn derived(
         source: LimitSource::Family,
         name: Some(Arc::clone(&member.topic)),
         headroom_bytes: headroom,
+        is_shared_with_main: false,
         member_limit: Some(origin),
     })
 }

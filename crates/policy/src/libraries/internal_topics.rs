@@ -33,8 +33,9 @@ impl InternalTopicOwner {
     }
 }
 
-/// Returns the system that owns a topic of this name; `None` if the name is not recognised.
-pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTopicOwner> {
+/// Returns whether Kafka itself writes to a topic of this name. Other names with two leading
+/// underscores, such as `__GROUP__retry`, belong to applications.
+pub(crate) fn is_internal_to_kafka(name: &str) -> bool {
     const KAFKA: [&str; 5] = [
         "__consumer_offsets",
         "__transaction_state",
@@ -42,8 +43,12 @@ pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTop
         "__remote_log_metadata",
         "__cluster_metadata",
     ];
-    // Other names with two leading underscores, such as `__GROUP__retry`, belong to applications.
-    if is_internal || KAFKA.contains(&name) {
+    KAFKA.contains(&name)
+}
+
+/// Returns the system that owns a topic of this name; `None` if the name is not recognised.
+pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTopicOwner> {
+    if is_internal || is_internal_to_kafka(name) {
         return Some(InternalTopicOwner::Kafka);
     }
     const STREAMS_ENDINGS: [&str; 4] = [

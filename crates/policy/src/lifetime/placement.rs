@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use sizegate_config::families::{Membership, infer_family};
-use sizegate_config::{MAIN, Redeem, TopicPattern};
+use sizegate_config::Redeem;
+use sizegate_config::families::{Membership, is_named_like_member};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_ticket::StoreKind;
 
@@ -114,29 +114,30 @@ impl Policy {
     /// lost, and a dead letter would block its consumer or be dropped.
     pub fn can_wait_for_settings(&self, topic: &str, client_waits: bool) -> bool {
         // A replica whose login fails knows few topics, and so few families. The name must then be enough.
-        let is_declared = || {
-            self.family_config().members.iter().any(|family| {
-                let TopicPattern::Exact(main) = &family.main else {
-                    return false;
-                };
-                let mut members = family.retry.iter().chain(&family.dead_letter);
-                members.any(|it| matches!(it, TopicPattern::Exact(name) if name.replace(MAIN, main) == topic))
-            })
-        };
-        client_waits
-            && self.families().of_member(topic).next().is_none()
-            && infer_family(topic, &|_| true).is_none()
-            && !is_declared()
+        let may_be_member = is_named_like_member(topic)
+            || self.families().of_member(topic).next().is_some()
+            || !self.declared_mains(topic).is_empty();
+        client_waits && (!may_be_member || self.families().is_main_by_its_members(topic))
     }
 
-    /// Returns whether a topic is a declared or a detected member. A compacted topic must be declared, because a table may well
-    /// have a name like `jobs-errors`.
+    /// Returns whether a topic is a declared or a detected member. An ordinary topic may well have
+    /// a name like `jobs-errors`, so such a topic must be declared if it is compacted or has a
+    /// member of its own.
     fn is_member(&self, topic: &str, settings: &SettingsLookup) -> bool {
-        let mut members = (self.families().of_member(topic)).flat_map(|family| &family.members);
-        members.any(|member| {
-            &*member.topic == topic
-                && (member.membership == Membership::Configured || !settings.is_compacted())
-        })
+        if !self.enforcing_mains(topic).is_empty() {
+            return true;
+        }
+        let families = self.families();
+        let mut members = families.of_member(topic).flat_map(|family| &family.members);
+        let Some(member) = members.find(|member| &*member.topic == topic) else {
+            return false;
+        };
+        match member.membership {
+            Membership::Configured => true,
+            Membership::Detected => {
+                !settings.is_compacted() && !families.is_main_by_its_members(topic)
+            }
+        }
     }
 
     fn holders(&self, offload: &OffloadPolicy, topic: &str) -> Holders {

@@ -65,10 +65,10 @@ impl Policy {
     /// Returns a rule whose expiring tickets may be copied to this topic.
     pub fn expiring_copies(&self, topic: &str) -> Option<&Rule> {
         let of_family = || {
-            self.families().of_member(topic).find_map(|family| {
-                let redeem = &self.may_offload(&family.main)?.redeem;
-                let is_copied = *redeem != Redeem::All || self.trusts_copies(&family.main, topic);
-                self.offloading_by_age(&family.main).filter(|_| is_copied)
+            self.mains_of(topic).into_iter().find_map(|main| {
+                let redeem = &self.may_offload(main)?.redeem;
+                let is_copied = *redeem != Redeem::All || self.trusts_copies(main, topic);
+                self.offloading_by_age(main).filter(|_| is_copied)
             })
         };
         let of_origin = || {

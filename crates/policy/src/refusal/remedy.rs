@@ -26,6 +26,8 @@ const WOULD_OFFLOAD: &str =
 /// double quotes, so our text must have no backtick, `$` or `!`.
 pub(super) const RUN_EXPLAIN: &str = "run sizegate explain --error with this message.";
 
+const TO_ALLOW: &str = "To allow this size, an administrator can";
+
 const RAISE_SOURCE: &str =
     "MirrorMaker 2 resets the topic's settings, so raise the limit of its source topic first.";
 
@@ -80,6 +82,10 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
     let is_exempt = refusal.notes.contains(&RefusalNote::Exempt);
     if let Some(own) = refusal.remedy.filter(|_| !is_exempt) {
         message.push(Role::OwnRemedy, own);
+        // The rule's remedy was written for the producers of the main topic.
+        if refusal.violation.limit.is_shared_with_main {
+            message.push(Role::Pointer, format!("{TO_ALLOW} {RUN_EXPLAIN}"));
+        }
     } else if let Some(rule) = refusal.codecs {
         message.push(Role::Remedy, codec_remedy(refusal, rule));
     } else if !is_explained && !is_exempt {
@@ -99,6 +105,13 @@ pub(super) fn write_default(
         }
         _ => for_one_limit(refusal, others, message),
     };
+    let limit = &refusal.violation.limit;
+    if limit.is_shared_with_main && refusal.violation.unreadable.is_none() {
+        advice.raise = Some(format!(
+            "ask an administrator to give this topic a rule of its own with a larger {}",
+            limit.gate.limit_key()
+        ));
+    }
     let needs_plan = !others.exceeded.is_empty() || others.needs_plan && advice.raise.is_some();
     advice.options.extend(advice.raise.filter(|_| !needs_plan));
     let last = advice.options.pop().unwrap_or_default();
@@ -110,7 +123,7 @@ pub(super) fn write_default(
     let text = format!("{}{or}{last}.", advice.options.join(", "));
     let framework = refusal.framework;
     let location = framework.and_then(|framework| framework.settings_hint(&text));
-    let reset = resets_limit(&refusal.violation.limit, framework) && !needs_plan;
+    let reset = resets_limit(limit, framework) && !needs_plan;
     message.push(Role::Remedy, text);
     let supplements = [
         advice.supplement,
@@ -124,7 +137,7 @@ pub(super) fn write_default(
         let purpose = if advice.is_for_batches {
             "For the exact setting,"
         } else {
-            "To allow this size, an administrator can"
+            TO_ALLOW
         };
         message
             .notes
@@ -182,6 +195,8 @@ fn for_one_limit(
         (Gate::Batch | Gate::Uncompressed, None, _) => less(),
         (_, _, Some((option, Some(raise)))) => Advice::of(option).or_raise(raise),
         (_, _, Some((option, None))) => Advice::of(option),
+        // The producer of a dead letter cannot change its content.
+        (_, _, None) if limit.is_shared_with_main => less(),
         (_, _, None) => less().or("store the content elsewhere and send a reference"),
     }
 }

@@ -304,6 +304,7 @@ fn limit_origin(limit: &Limit, message: &mut Message) -> String {
                 format!("rule \"{name}\"")
             };
             let headroom = match limit.headroom_bytes {
+                0 if limit.is_shared_with_main => " for its main topic".to_owned(),
                 0 => String::new(),
                 bytes => format!(
                     " for its main topic, including {} of headroom",

@@ -43,7 +43,11 @@ impl Policy {
         let is_side_topic = |template: &str| {
             let origin = TopicTemplate::new(template).origin_of(topic);
             origin.map_or(template == topic, |origin| {
-                let mains = families.of_member(origin).map(|family| &*family.main);
+                let listed = families.of_member(origin).map(|family| &*family.main);
+                let declared = &self.declared_members;
+                let by_name = declared.naming(origin).chain(declared.matching(origin));
+                let enforcing = by_name.filter(|main| main.is_enforced);
+                let mains = listed.chain(enforcing.map(|main| &*main.topic));
                 mains.chain([origin]).any(|it| diverts_with(it, template))
             })
         };

@@ -36,8 +36,11 @@ pub struct Limit {
     /// The name of the rule (or `limits`) for [`LimitSource::Rule`], or of the member topic for [`LimitSource::Family`].
     pub name: Option<Arc<str>>,
     /// The adjustment by `families.headroom`. For [`LimitSource::Family`], it was subtracted from the member's limit.
-    /// Otherwise it was added, because the topic inherits the limits of its main topic.
+    /// Otherwise it was added, because the topic takes the limit from its main topic.
     pub headroom_bytes: u64,
+    /// Whether the topic is named like a member, and only shares this setting with possible main
+    /// topics. Raising the setting would loosen those too.
+    pub is_shared_with_main: bool,
     /// For [`LimitSource::Family`], the origin of the member's limit, unless that is the broker's limit for the member.
     pub member_limit: Option<MemberLimit>,
 }

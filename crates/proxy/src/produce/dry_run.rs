@@ -313,3 +313,6 @@ fn put_string(w: &mut Writer, text: &str) {
     w.int16(i16::try_from(text.len()).unwrap_or(i16::MAX));
     w.raw(text.as_bytes());
 }
+
+#[cfg(test)]
+mod dead_letters;

@@ -210,6 +210,7 @@ pub(crate) fn refuse_oversized(
             source: LimitSource::Rule,
             name: None,
             headroom_bytes: 0,
+            is_shared_with_main: false,
             member_limit: None,
         };
         let violation = Violation {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use sizegate_cluster::TopicSelection;
 use sizegate_policy::ClaimRules;
 use sizegate_policy::commands::Commands;
-use sizegate_policy::facts::TopicFacts;
+use sizegate_policy::facts::{ClusterFacts, TopicFacts};
 use sizegate_policy::lifetime::Placement;
 use sizegate_ticket::StoreKind;
 use tokio_util::sync::CancellationToken;
@@ -86,33 +86,43 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
             names.push(topic.to_owned());
         }
     }
-    let mut margins = BTreeMap::new();
-    if !names.is_empty() {
+    let surveyed = if names.is_empty() {
+        ClusterFacts::default()
+    } else {
         let commands = Commands::default();
-        let facts = shared
+        let survey = shared
             .cluster
-            .survey(TopicSelection::Named(&names), &commands)
-            .await
-            .ok()?;
-        let rules = policy.claim_rules();
-        margins.extend(
-            facts
-                .topics
-                .iter()
-                .filter_map(|topic| Some((topic.name.to_string(), margin_seconds(topic, rules?)?))),
-        );
-    }
+            .survey(TopicSelection::Named(&names), &commands);
+        survey.await.ok()?
+    };
+    let rules = policy.claim_rules();
+    let margin =
+        |topic: &TopicFacts| Some((topic.name.to_string(), margin_seconds(topic, rules?)?));
+    let margins = BTreeMap::from_iter(surveyed.topics.iter().filter_map(margin));
     let now_short = margins
         .iter()
         .filter(|(_, seconds)| **seconds < 0.0)
         .map(|(topic, _)| topic.clone());
     let now_short: BTreeSet<String> = now_short.collect();
     for topic in now_short.difference(short) {
+        let settings_of = |name: &str| match surveyed.topic(name) {
+            Some(topic) => topic.settings.clone(),
+            None => shared.cluster.settings(name),
+        };
+        let effect = match policy.placement(topic, settings_of) {
+            Some(Placement::LastResort(_)) => {
+                ", but as a family member it still offloads by age any batch that the broker would refuse"
+            }
+            Some(Placement::Limited(_) | Placement::Store(StoreKind::Reference)) => {
+                ", which stops offloading by age"
+            }
+            Some(Placement::Store(StoreKind::Age) | Placement::Postponed(_)) | None => "",
+        };
         tracing::warn!(
             target: "sizegate::redeem",
             topic,
-            "the topic is compacted or keeps records longer than claim_check.retention, which stops offloading by age; any \
-             tickets that it has can outlive their objects: run `sizegate claim retention-check`"
+            "the topic is compacted or keeps records longer than claim_check.retention{effect}; any tickets that it has can \
+             outlive their objects: run `sizegate claim retention-check`"
         );
     }
     *short = now_short;

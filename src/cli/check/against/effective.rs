@@ -12,8 +12,10 @@ use sizegate_config::{Bounds, Codecs, Rule, TopicConfig, duration_text};
 use sizegate_policy::lifetime::Placement;
 use sizegate_policy::settings::SettingsLookup;
 use sizegate_policy::{ClientRules, MemberBound};
-use sizegate_protocol::vocabulary::{Action, Gate, OFFLOAD_MAX_BYTES};
+use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_MESSAGE_BYTES, Gate, OFFLOAD_MAX_BYTES};
 use sizegate_ticket::StoreKind;
+
+use super::implied::AcceptedSizes;
 
 /// The key that shows that offloading ends, or may end, because the topic outlives its objects.
 pub(super) const RETENTION: &str = "claim_check.retention";
@@ -90,6 +92,7 @@ pub(super) struct Effective<'a> {
     limits: BTreeMap<Gate, f64>,
     /// The limits on a batch of several records, which a family does not lower.
     totals: BTreeMap<Gate, f64>,
+    accepted: AcceptedSizes,
     /// The members whose unknown limits at the broker apply too.
     members: Vec<MemberBound>,
     codecs: Option<&'a Codecs>,
@@ -228,6 +231,7 @@ impl<'a> Effective<'a> {
             frame_bytes: rules.frame_bytes,
             limits,
             totals,
+            accepted: AcceptedSizes::of(&policy),
             members,
             codecs: own.and_then(|rule| rule.codecs.as_ref()),
             topic_config: own.and_then(|rule| rule.topic_config.as_ref()),
@@ -301,17 +305,30 @@ impl<'a> Effective<'a> {
             .fold(f64::INFINITY, f64::min)
     }
 
+    /// Returns the members with an unknown limit that leave less room than before.
+    pub(super) fn new_members(&self, old: &Self) -> impl Iterator<Item = &MemberBound> {
+        self.members.iter().filter(move |new| {
+            !old.members
+                .iter()
+                .any(|old| old.topic == new.topic && old.headroom_bytes >= new.headroom_bytes)
+        })
+    }
+
     /// Returns whether a record that reached Kafka or the store before may now be refused or diverted, or a topic's config that
     /// could be set before may now be refused.
     pub(super) fn is_stricter_than(&self, old: &Self) -> bool {
-        let lowers = |new: &BTreeMap<Gate, f64>, old: &BTreeMap<Gate, f64>| {
-            new.iter()
-                .any(|(gate, new)| old.get(gate).is_none_or(|old| new < old))
+        // The new limits would apply to tickets, which can be larger than the old limits allow.
+        let accepted = match self.offload {
+            Some(_) => AcceptedSizes::default(),
+            None => old.accepted,
         };
-        let is_new = |it: &MemberBound| {
-            !old.members
-                .iter()
-                .any(|old| old.topic == it.topic && old.headroom_bytes >= it.headroom_bytes)
+        let lowers_limit =
+            lowered(&self.limits, &old.limits).any(|(gate, limit)| !accepted.implies(gate, limit));
+        let lowers_total = lowered(&self.totals, &old.totals)
+            .any(|(gate, limit)| !accepted.implies_total(gate, limit));
+        let may_not_fit = |member: &MemberBound| {
+            let room_bytes = DEFAULT_MAX_MESSAGE_BYTES.saturating_sub(member.headroom_bytes);
+            !accepted.implies(Gate::Batch, room_bytes)
         };
         let stops_helping = (self.action != old.action
             && matches!(
@@ -333,9 +350,9 @@ impl<'a> Effective<'a> {
         let mut unjudged = self.unjudged.iter().chain(&old.unjudged);
         self.frame_bytes < old.frame_bytes
             || self.action != Action::Observe
-                && (lowers(&self.limits, &old.limits)
-                    || lowers(&self.totals, &old.totals)
-                    || self.members.iter().any(is_new)
+                && (lowers_limit
+                    || lowers_total
+                    || self.new_members(old).any(may_not_fit)
                     || self
                         .value(OFFLOAD_MAX_BYTES)
                         .as_f64()
@@ -346,6 +363,17 @@ impl<'a> Effective<'a> {
                     || narrows_configs(old.topic_config, self.topic_config)
                     || unjudged.any(|key| self.value(key) != old.value(key)))
     }
+}
+
+/// Returns the limits that are new or lower than before.
+fn lowered(
+    new: &BTreeMap<Gate, f64>,
+    old: &BTreeMap<Gate, f64>,
+) -> impl Iterator<Item = (Gate, u64)> {
+    let lower = new
+        .iter()
+        .filter(|(gate, new)| old.get(gate).is_none_or(|old| *new < old));
+    lower.map(|(gate, limit)| (*gate, *limit as u64))
 }
 
 fn narrows_codecs(old: Option<&Codecs>, new: Option<&Codecs>) -> bool {

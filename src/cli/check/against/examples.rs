@@ -1,16 +1,16 @@
 //! Finds topic names and clients that stand for all others, because the rules treat every other one like one of them.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet};
 
-use regex_automata::hybrid::dfa::DFA;
-use regex_automata::util::start;
-use regex_automata::{Anchored, MatchKind};
 use serde::Serialize;
+use sizegate_config::families::member_words;
 use sizegate_config::{Clients, Config, MAIN, NamePattern, TopicPattern};
 use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 
-/// The memory for one search. Each pattern of the form `*x*` doubles the number of states.
-const MAX_AUTOMATON_BYTES: usize = 8 << 20;
+use super::automaton::Automaton;
+
+/// The words that Kafka does not accept as a topic's name.
+const NO_NAMES: [&str; 3] = ["", ".", ".."];
 /// The most combinations of a client id, a principal and software that are compared.
 const MAX_CLIENTS: usize = 2_000;
 /// The characters of a topic's name. An example has the first one wherever any will do.
@@ -24,9 +24,8 @@ pub(super) struct Identity {
     pub software: Option<String>,
 }
 
-/// Returns a shortest name for each combination of matching patterns that a topic can have unless it is `listed`. Returns `None`
-/// if there are too many.
-pub(super) fn topics(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<String>> {
+/// Returns the regular expressions of the patterns that decide a topic's policy.
+fn topic_patterns(configs: [&Config; 2]) -> BTreeSet<String> {
     // Offloading and diverting spare Kafka's topics and sizegate's own.
     let mut patterns = vec![TopicPattern::Glob("__*".to_owned())];
     for config in configs {
@@ -46,12 +45,14 @@ pub(super) fn topics(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<Strin
                 .cloned(),
         );
     }
-    let excluded = HashSet::from_iter(listed.iter().copied().chain(["", ".", ".."]));
-    let mut names = search(
-        &BTreeSet::from_iter(patterns.iter().map(|it| it.to_regex(None))),
-        LETTERS,
-        &excluded,
-    )?;
+    patterns.iter().map(|it| it.to_regex(None)).collect()
+}
+
+/// Returns a shortest name for each combination of matching patterns that a topic can have unless it is `listed`. Returns `None`
+/// if there are too many.
+pub(super) fn topics(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<String>> {
+    let excluded = HashSet::from_iter(listed.iter().copied().chain(NO_NAMES));
+    let mut names = search(&topic_patterns(configs), LETTERS, &excluded)?;
     names.retain(|name| name.len() <= MAX_TOPIC_NAME_BYTES);
     let mut members = Vec::new();
     for family in configs.iter().flat_map(|config| &config.families.members) {
@@ -71,6 +72,54 @@ pub(super) fn topics(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<Strin
         }
     }
     Some([names, members].concat())
+}
+
+/// Returns unlisted names like those of retry and dead-letter topics, whose limits depend on the
+/// patterns of three names: their own, their main topic's and the ordinary one. There is one with a
+/// conventional ending for each such combination, and one with a prefix for each main topic.
+/// Returns `None` if there are too many combinations.
+pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<String>> {
+    if !configs.iter().any(|config| config.families.detect) {
+        return Some(Vec::new());
+    }
+    let mut endings = Vec::new();
+    for separator in ['-', '.', '_'] {
+        let words = member_words().chain(["DLT", "DLQ", "retry-0"]);
+        let own = Vec::from_iter(words.map(|word| format!("{separator}{word}")));
+        endings.push((format!("{separator}x"), own));
+    }
+    let excluded = HashSet::from_iter(listed.iter().copied().chain(NO_NAMES));
+    let mut automaton = Automaton::new(&topic_patterns(configs))?;
+    let mut mains = HashSet::new();
+    let mut combinations = HashSet::new();
+    let mut with_ending = Vec::new();
+    let mut with_prefix = Vec::new();
+    for (state, word) in automaton.words(LETTERS, &excluded)? {
+        if NO_NAMES.contains(&&*word) {
+            continue;
+        }
+        // A listed name can have a rule of its own.
+        let own_name = excluded.get(&*word).copied();
+        let main = (own_name, automaton.matches(state, "")?);
+        if mains.insert(main.clone()) {
+            with_prefix.push(format!("dlq.{word}"));
+        }
+        for (ordinary, endings) in &endings {
+            let of_ordinary = automaton.matches(state, ordinary)?;
+            for ending in endings {
+                let name = format!("{word}{ending}");
+                let of_name = automaton.matches(state, ending)?;
+                if !excluded.contains(&*name)
+                    && combinations.insert((main.clone(), of_ordinary.clone(), of_name))
+                {
+                    with_ending.push(name);
+                }
+            }
+        }
+    }
+    let mut names = [with_ending, with_prefix].concat();
+    names.retain(|name| name.len() <= MAX_TOPIC_NAME_BYTES && !excluded.contains(&**name));
+    Some(names)
 }
 
 /// Returns a client for each combination of matching `clients` patterns, or `None` if there are too many.
@@ -121,59 +170,19 @@ pub(super) fn clients(configs: [&Config; 2]) -> Option<Vec<Identity>> {
     Some(Vec::from_iter(all.take(MAX_CLIENTS + 1))).filter(|all| all.len() <= MAX_CLIENTS)
 }
 
-/// Returns a shortest word for each set of patterns that some word outside `excluded` matches. It visits each state of the
-/// patterns' automaton once, breadth first.
+/// Returns a shortest word for each set of patterns that some word outside `excluded` matches.
 fn search(
     patterns: &BTreeSet<String>,
     letters: &str,
     excluded: &HashSet<&str>,
 ) -> Option<Vec<String>> {
-    let config = DFA::config()
-        .match_kind(MatchKind::All)
-        .unicode_word_boundary(true)
-        .cache_capacity(MAX_AUTOMATON_BYTES)
-        .minimum_cache_clear_count(Some(0));
-    let dfa = DFA::builder()
-        .configure(config)
-        .build_many(&Vec::from_iter(patterns))
-        .ok()?;
-    let cache = &mut dfa.create_cache();
-    let first = dfa
-        .start_state(cache, &start::Config::new().anchored(Anchored::Yes))
-        .ok()?;
-    // A word that leads to an excluded one cannot stand for the other words of its state.
-    let prefixes: HashSet<&str> = excluded
-        .iter()
-        .flat_map(|word| (0..=word.len()).filter_map(|end| word.get(..end)))
-        .collect();
-    let (mut visited, mut matched, mut found) = (HashSet::new(), HashSet::new(), Vec::new());
-    let mut queue = VecDeque::from([(first, String::new())]);
-    while let Some((state, mut word)) = queue.pop_front() {
-        let end = dfa
-            .next_eoi_state(cache, state)
-            .ok()
-            .filter(|_| !state.is_quit())?;
-        let count = if end.is_match() {
-            dfa.match_len(cache, end)
-        } else {
-            0
-        };
-        let matches =
-            BTreeSet::from_iter((0..count).map(|index| dfa.match_pattern(cache, end, index)));
+    let mut automaton = Automaton::new(patterns)?;
+    let mut matched = HashSet::new();
+    let mut found = Vec::new();
+    for (state, word) in automaton.words(letters, excluded)? {
+        let matches = automaton.matches(state, "")?;
         if !excluded.contains(&*word) && matched.insert(matches) {
-            found.push(word.clone());
-        }
-        let is_prefix = prefixes.contains(&*word);
-        for letter in letters.chars() {
-            let mut next = state;
-            for byte in letter.encode_utf8(&mut [0; 4]).bytes() {
-                next = dfa.next_state(cache, next, byte).ok()?;
-            }
-            word.push(letter);
-            if is_prefix && prefixes.contains(&*word) || visited.insert(next) {
-                queue.push_back((next, word.clone()));
-            }
-            word.pop();
+            found.push(word);
         }
     }
     Some(found)

@@ -9,3 +9,4 @@ pub(crate) mod records;
 pub(crate) mod spring_chain;
 pub(crate) mod topics;
 mod undeclared;
+mod unlisted;

@@ -23,8 +23,22 @@ const PATTERNS: [&str; 9] = [
     "ab",
     "a",
 ];
-const TOPICS: [&str; 11] = [
-    "a", "b", "c", "ab", "ba", "ac", "a.b", "b.a", "bca", "a-dlt", "c-dlt",
+const TOPICS: [&str; 15] = [
+    "a",
+    "b",
+    "c",
+    "ab",
+    "ba",
+    "ac",
+    "a.b",
+    "b.a",
+    "bca",
+    "a-dlt",
+    "c-dlt",
+    "ab.dlq",
+    "bca-retry-0",
+    "b_errors",
+    "dlq.a",
 ];
 const CLIENT_IDS: [&str; 4] = ["app", "job", "job-1", "other-1"];
 
@@ -55,7 +69,12 @@ fn change(random: &mut Random, rule: &mut Value) {
         3 => rule["limits"]["ratio"] = random.choose(&[5, 5_000]).into(),
         4 => rule["clients"] = json!({"client_ids": [random.choose(&["job*", "*-1", "app"])]}),
         5 => rule["codecs"] = json!({"allow": [random.choose(&["zstd", "lz4"])], "above": bytes}),
-        6 => rule["topics"] = json!([random.choose(&PATTERNS), random.choose(&["cc", "c*t"])]),
+        6 => {
+            rule["topics"] = json!([
+                random.choose(&PATTERNS),
+                random.choose(&["cc", "c*t", "*-dlt"])
+            ])
+        }
         7 => {
             rule["topic_config"] = json!({"max_message_bytes": {"max": bytes * 100}});
             (rule["remedy"], rule["error_code"]) =
@@ -105,10 +124,12 @@ fn pair(random: &mut Random, store: &str) -> [String; 2] {
             } else {
                 default_bytes
             };
+            let headroom_bytes = if random.one_in(4) { 1_000 } else { 25_000 };
+            let detect = !random.one_in(6);
             format!(
                 "{store}limits: {{record_bytes: {default_bytes}}}\nrules: {}\nfamilies: {}\n",
                 json!(rules),
-                json!({"detect": false, "headroom": 1_000, "members": members})
+                json!({"detect": detect, "headroom": headroom_bytes, "members": members})
             )
         });
         if check(&files[0], &files[1], &[]).code == 0 {

@@ -9,7 +9,7 @@ use sizegate_config::{
     BatchLimit, Config, ConfiguredLimit, Limits, MemoryLimit, Rule, TopicPattern,
 };
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LIMITS};
+use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, LIMITS, Limit};
 
 use super::plan::NewRule;
 use super::{Change, Cure, Plan, REQUEST_MARGIN_BYTES, RuleKey, Step, Target, TopicKey};
@@ -449,14 +449,28 @@ impl Draft<'_> {
         }
         let topics = ruled.iter().cloned().map(TopicPattern::Exact).collect();
         let name = self.plan_rule(ruled, Some(shared.name.clone()));
+        let before = self.configured_limits();
         self.config.rules.insert(
             position,
             Rule {
-                name,
+                name: name.clone(),
                 topics,
                 ..shared
             },
         );
+        // The limits of a rule for a dead-letter topic alone hold exactly, so they must include
+        // the room that the topic had.
+        for after in self.configured_limits() {
+            let with_room = before.iter().find(|it| it.gate == after.gate);
+            if let Some(limit) = with_room.filter(|it| it.value > after.value) {
+                self.raise_rule(&name, RuleKey::Limit(limit.gate), limit.value);
+            }
+        }
+    }
+
+    /// Returns the configured limits of the question's topic under the changed settings.
+    fn configured_limits(&self) -> Vec<Limit> {
+        self.inspect(|case| case.policy.configured().cloned().collect())
     }
 
     /// Returns the name of the rule that a topic's limits come from, after adding one if there is none.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use sizegate_config::families::is_named_like_member;
 use sizegate_config::size_text;
 use sizegate_protocol::vocabulary::{Codec, Gate};
 
@@ -136,7 +137,13 @@ impl Plan {
             Target::Frame | Target::Budget | Target::MemoryLimit => restart_change(values),
             Target::Rule(name, _) => self.rule_change(name, values),
             Target::RuleFor(topic, _) => {
-                let text = format!("Set this in sizegate's rule for {topic}:");
+                let text = if is_named_like_member(topic) {
+                    format!(
+                        "Give {topic} a rule of its own in sizegate, before any other that matches it, and set this in it:"
+                    )
+                } else {
+                    format!("Set this in sizegate's rule for {topic}:")
+                };
                 Change::new(Step::Topic, "rule", None, &text, yaml(values))
             }
             Target::Producer | Target::Buffer | Target::Response | Target::Fetch => {

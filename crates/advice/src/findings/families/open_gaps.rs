@@ -19,10 +19,40 @@ use sizegate_policy::libraries::batching::may_lower_to;
 
 const DECLARE: &str = "Declare each affected family in families.members, as in ";
 
+const OLDER_RECORDS: &str = "This member's limit has room for the dead letters of the records that its main topic accepts now. \
+                             The family is not enforced, so sizegate refuses the dead letter of an older, larger record. Spring \
+                             then redelivers that record indefinitely, and Connect drops it.";
+
+/// Reports the open gaps of a member.
 pub(super) fn find(
     comparison: &Comparison<'_>,
     family: &Family,
     member: &Member,
+) -> Vec<Occurrence> {
+    let mut found = report(comparison, family, member, Gap::is_open);
+    found.extend(decompression_too_small(comparison, family, member));
+    found
+}
+
+/// Reports the gates at which a member has room for new records only, because it is not declared.
+pub(super) fn find_without_older_records(
+    comparison: &Comparison<'_>,
+    family: &Family,
+    member: &Member,
+) -> Vec<Occurrence> {
+    let mut found = report(comparison, family, member, |gap| !gap.is_open());
+    for occurrence in &mut found {
+        OLDER_RECORDS.clone_into(&mut occurrence.why);
+    }
+    found
+}
+
+/// Reports the selected gaps that have a fix.
+fn report(
+    comparison: &Comparison<'_>,
+    family: &Family,
+    member: &Member,
+    is_selected: fn(&Gap) -> bool,
 ) -> Vec<Occurrence> {
     let all = gaps(&comparison.policy, &family.main, &member.topic, |topic| {
         comparison.learned(topic)
@@ -31,10 +61,8 @@ pub(super) fn find(
         GapFix::Writer(needed) => Some(writer_too_small(comparison, family, member, &gap, needed)),
         fix => too_small(comparison, family, member, &gap, fix),
     };
-    all.into_iter()
-        .filter_map(report)
-        .chain(decompression_too_small(comparison, family, member))
-        .collect()
+    let selected = all.into_iter().filter(is_selected);
+    selected.filter_map(report).collect()
 }
 
 fn decompression_too_small(

@@ -22,6 +22,7 @@ fn limit(gate: Gate, source: LimitSource, member_limit: Option<MemberLimit>) -> 
         source,
         name,
         headroom_bytes: if is_family { 500_000 } else { 0 },
+        is_shared_with_main: false,
         member_limit,
     }
 }
@@ -137,7 +138,8 @@ fn every_verb_gate_and_source_is_read_back() {
                 Gate::Record,
                 Family,
                 Some(MemberLimit::Rule("limits".into())),
-                "rule for orders-dlt: limits: record_bytes: 2816KiB",
+                "Give orders-dlt a rule of its own in sizegate, before any other that matches it, and set this in it: limits: \
+                 record_bytes: 2816KiB",
             ),
         ]
         .map(|(gate, source, member, words)| (limit(gate, source, member), words.to_owned())),

@@ -226,3 +226,42 @@ fn a_long_retention_is_refused_unless_the_topic_is_known_to_be_absent() {
         assert_eq!(review("", cluster, CHANGE, &[retention(7)]), None);
     }
 }
+
+#[test]
+fn a_new_topic_that_cannot_be_read_may_be_compacted_if_it_gets_no_ticket_that_expires() {
+    let denied = ClusterFacts {
+        absent: vec!["new".to_owned(), "parked".to_owned()],
+        unreadable: vec!["new".to_owned(), "parked".to_owned()],
+        ..ClusterFacts::default()
+    };
+    let compact = [set(CleanupPolicy, "compact")];
+    for cluster in [Some(&denied), None] {
+        let is_refused = |claim_check, topic| {
+            let create = (ConfigRequestKind::Create, topic);
+            review(claim_check, cluster, create, &compact).is_some()
+        };
+        assert!(!is_refused(REFERENCE_STORE, "new"));
+        assert!(is_refused(REFERENCE_STORE, "parked"));
+        assert!(is_refused("", "new"));
+    }
+    assert!(review(REFERENCE_STORE, None, CHANGE, &compact).is_some());
+}
+
+#[test]
+fn an_explicit_deletion_is_refused_if_the_topic_and_the_default_are_unknown() {
+    let hidden = ClusterFacts {
+        hidden: vec!["orders".to_owned()],
+        ..ClusterFacts::default()
+    };
+    for cluster in [Some(&hidden), None] {
+        for key in RetentionKey::ALL {
+            let refusal = review("", cluster, CHANGE, &[(*key, ConfigOp::Delete)]).unwrap();
+            assert!(
+                refusal.contains(&format!("Set {key} explicitly")),
+                "{refusal}"
+            );
+        }
+        let replace = (ConfigRequestKind::Replace, "orders");
+        assert_eq!(review("", cluster, replace, &[segment(1)]), None);
+    }
+}

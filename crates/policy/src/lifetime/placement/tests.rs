@@ -226,3 +226,53 @@ fn an_unlisted_member_counts_only_if_it_is_hidden_and_there_is_a_reference_store
         assert_eq!(placements, [with_store, AGE]);
     }
 }
+
+#[test]
+fn a_topic_named_errors_with_a_member_of_its_own_is_placed_like_an_ordinary_topic() {
+    const CHAIN: [&str; 3] = ["tasks", "tasks-errors", "tasks-errors-dlq"];
+    let last_resort = |topic: &str| Placement::LastResort(topic.into());
+    let declared = "{main: tasks, dead_letter: [tasks-errors]}";
+    for (family, topics, topic, expected) in [
+        (
+            "",
+            &CHAIN[..],
+            "tasks-errors",
+            limited("tasks-errors", None),
+        ),
+        (
+            "",
+            &CHAIN,
+            "tasks-errors-dlq",
+            last_resort("tasks-errors-dlq"),
+        ),
+        ("", &CHAIN[..2], "tasks-errors", last_resort("tasks-errors")),
+        (
+            declared,
+            &CHAIN,
+            "tasks-errors",
+            last_resort("tasks-errors"),
+        ),
+        (
+            "",
+            &["a", "a-retry", "a-retry-dlq"],
+            "a-retry",
+            last_resort("a-retry"),
+        ),
+    ] {
+        let [_, policy] = policies(family, topics);
+        let is_ordinary = matches!(expected, Placement::Limited(_));
+        assert_eq!(policy.placement(topic, |_| days(90)), Some(expected));
+        assert_eq!(policy.can_wait_for_settings(topic, true), is_ordinary);
+    }
+}
+
+#[test]
+fn a_declared_member_is_placed_as_one_before_it_is_listed() {
+    let [_, policy] = policies("{main: orders, dead_letter: ['parked-*']}", &[]);
+    let placement = |lookup: SettingsLookup| policy.placement("parked-1", |_| lookup.clone());
+    assert_eq!(placement(Unread), Some(AGE));
+    assert_eq!(
+        placement(days(30)),
+        Some(Placement::LastResort("parked-1".into()))
+    );
+}

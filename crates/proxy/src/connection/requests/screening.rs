@@ -58,9 +58,12 @@ fn first_wait(link: &Link) -> Option<State> {
     let acls = shared
         .cluster
         .first_host_denials(address, link.upstream.is_open());
-    let needs_families = shared.expects_families() && shared.policy.load().names_families();
-    let shared = needs_families.then(|| Arc::clone(shared));
-    let families = shared.map(|shared| async move { shared.await_families().await });
+    let families = shared.connection_deadline().map(|deadline| {
+        let shared = Arc::clone(shared);
+        async move {
+            let _ = tokio::time::timeout_at(deadline, shared.grouped.wait()).await;
+        }
+    });
     (acls.is_some() || families.is_some()).then(|| {
         let both = join(OptionFuture::from(acls), OptionFuture::from(families));
         State::AwaitingCluster(Box::pin(both.map(drop)))

@@ -5,9 +5,13 @@ use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
 use sizegate_test_support::guide::Guide;
+use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::{Running, properties, worker_properties};
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, Program, Sizegate, Topic, command, eventually};
+use sizegate_test_support::{
+    Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch, command, eventually, http,
+    ports,
+};
 
 use crate::external::claim::delivery::claim_check;
 
@@ -71,6 +75,85 @@ fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
         worker = worker.raw_arg(properties(&dir, main, &lines));
     }
     worker.spawn()
+}
+
+/// Waits until a dead-letter topic exists and holds `count` records. Fails once Connect drops one.
+fn wait_for_dead_letters(kafka: &Kafka, worker: &Running, dead: &str, count: i64) {
+    eventually(HANG_TIMEOUT, "the dead letters arrive", || {
+        let log = std::fs::read_to_string(worker.dir().join("stderr")).unwrap_or_default()
+            + &worker.output_tail();
+        assert!(
+            worker.is_running() && !log.contains("Could not produce message"),
+            "{log}"
+        );
+        let lookup = MetadataRequest::default().with_topics(None);
+        let topics = Connection::open(kafka.bootstrap()).ask(&lookup, 12).topics;
+        let exists = topics
+            .iter()
+            .any(|t| t.name.as_deref().is_some_and(|n| **n == *dead));
+        (exists && kafka.latest_offset(dead, 0) == count).then_some(())
+    });
+}
+
+#[test]
+fn the_readmes_quick_start_keeps_the_dead_letter_of_every_record_that_it_accepts() {
+    let kafka = Kafka::shared(VERSION);
+    let block = Guide::read("README.md").block("sizegate run");
+    let line = block.lines().last().unwrap();
+    let line = line.replace("localhost:9092", &kafka.bootstrap());
+    let first_port = ports::free_ports(12);
+    let through = format!("127.0.0.1:{first_port}");
+    let admin = format!("127.0.0.1:{}", first_port + 11);
+    let mut command = command::shell(&format!("exec env {line}"));
+    command.env("SIZEGATE__LISTENER__BIND", &through);
+    command.env("SIZEGATE__ADMIN__BIND", &admin);
+    let sizegate = Supervised::spawn(&command, &new_dir("quick-start"));
+    eventually(HANG_TIMEOUT, "sizegate is ready", || {
+        assert!(sizegate.is_running(), "{}", sizegate.output_tail());
+        matches!(http::get(admin.parse().unwrap(), "/readyz"), Ok((200, _))).then_some(())
+    });
+
+    // Connect creates both dead-letter topics. The second is named after its connector.
+    let mains = ["scans", "faxes"].map(|stem| kafka.topic(stem, 1, &[]));
+    let dead = [
+        format!("{}-dlq", mains[0].name),
+        format!("{}-sink-dlq", mains[1].name),
+    ];
+    let sinks = [0, 1].map(|at| (&*mains[at].name, &*dead[at], &[][..]));
+    let worker = start_sinks(&through, &sinks);
+    for (main, dead) in mains.iter().zip(&dead) {
+        // The record's encoding adds 11 bytes to its value.
+        let sent = send(&through, main, "100,60000,65000,65525,65526");
+        let accepted = Vec::from_iter(sent.iter().map(|line| line["ok"] == true));
+        assert_eq!(accepted, [true, true, true, true, false], "{sent:?}");
+        wait_for_dead_letters(kafka, &worker, dead, 4);
+    }
+}
+
+#[test]
+fn a_declared_member_that_the_replica_has_not_listed_stores_an_older_records_dead_letter() {
+    let kafka = Kafka::shared(VERSION);
+    let main = kafka.topic("older", 1, &[]);
+    let dead = format!("{}.failed", main.name);
+    let older = [Part::new(
+        &main,
+        batch([Record::random(300_000, 1)]).build(),
+    )];
+    assert_eq!(
+        Connection::open(kafka.bootstrap()).produce(9, -1, &older)[0].code,
+        0
+    );
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
+        .cluster("admin: {refresh_interval: 1h}")
+        .yaml(&format!(
+            "limits: {{record_bytes: 64KiB}}\nfamilies: {{members: [{{main: {}, dead_letter: [{dead}]}}]}}",
+            main.name
+        ))
+        .start();
+    // Connect's admin client bypasses sizegate, so the first dead letter is the first sign of the topic.
+    let direct = format!("admin.override.bootstrap.servers={}", kafka.bootstrap());
+    let worker = start_sinks(&sizegate.bootstrap(), &[(&main.name, &dead, &[&direct])]);
+    wait_for_dead_letters(kafka, &worker, &dead, 1);
 }
 
 /// Runs three connectors in one worker, after `align` has aligned their topics. The family `watched` only warns, and
@@ -181,17 +264,7 @@ fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
     let through = sizegate.bootstrap();
     let running = start_sinks(&through, &[(&main.name, &dead, &[])]);
     assert_eq!(send(&through, &main, "100")[0]["ok"], true);
-    let arrived = |count| {
-        eventually(HANG_TIMEOUT, "the dead letters arrive", || {
-            assert!(running.is_running(), "{}", running.output_tail());
-            let lookup = MetadataRequest::default().with_topics(None);
-            let topics = Connection::open(kafka.bootstrap()).ask(&lookup, 12).topics;
-            let exists = topics
-                .iter()
-                .any(|t| t.name.as_deref().is_some_and(|n| **n == *dead));
-            (exists && kafka.latest_offset(&dead, 0) == count).then_some(())
-        });
-    };
+    let arrived = |count| wait_for_dead_letters(kafka, &running, &dead, count);
     arrived(1);
 
     // The first record fits the main topic, but its dead letter would not fit the new topic.
@@ -231,15 +304,7 @@ fn a_dead_letter_topic_of_thirty_days_receives_the_dead_letters_of_offloaded_val
         ],
     );
     let arrived = |pair: &Pair, count| {
-        eventually(HANG_TIMEOUT, "the dead letters arrive", || {
-            let log = std::fs::read_to_string(running.dir().join("stderr")).unwrap_or_default()
-                + &running.output_tail();
-            assert!(
-                running.is_running() && !log.contains("Could not produce message"),
-                "{log}"
-            );
-            (kafka.latest_offset(&pair.dead.name, 0) == count).then_some(())
-        });
+        wait_for_dead_letters(kafka, &running, &pair.dead.name, count);
         // Only the main topics have objects.
         assert!(!store.keys().iter().any(|key| key.contains(&pair.dead.name)));
     };

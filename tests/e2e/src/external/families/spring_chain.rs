@@ -244,6 +244,46 @@ fn a_record_from_before_the_limit_reaches_its_dead_letter_topic() {
     application.line("the limit applies", |line| is(line, "told", LARGE));
 }
 
+#[test]
+fn the_largest_accepted_record_reaches_its_dead_letter_topic_without_a_declaration() {
+    let chain = Chain::new();
+    let sizegate = Sizegate::start(chain.kafka, "limits: {record_bytes: 64KiB}");
+    // The key and the record's encoding add 23 bytes.
+    let application = chain.application(&sizegate, &[("bytes", "65513"), DEFAULT_WRITER]);
+    assert_eq!(both_arrive(&application, &chain)["value_bytes"], 65_513);
+}
+
+#[test]
+fn declared_members_that_the_replica_has_not_listed_accept_an_older_record() {
+    let chain = Chain {
+        kafka: Kafka::shared(KAFKA_VERSIONS[1]),
+        main: unique("notes"),
+    };
+    let main = chain.kafka.create_topic(&chain.main, 1, 1, &[]);
+    let older = Record::filled(200_000).key(LARGE);
+    let parts = [Part::new(&main, batch([older]).build())];
+    let stored = Connection::open(chain.kafka.bootstrap()).produce(9, -1, &parts);
+    assert_eq!(stored[0].code, 0);
+    let sizegate = Sizegate::builder(&chain.kafka.bootstrap())
+        .cluster("admin: {refresh_interval: 1h}")
+        .yaml(&format!(
+            "limits: {{record_bytes: 64KiB}}\n{}",
+            chain.family()
+        ))
+        .start();
+    for member in chain.members() {
+        chain.kafka.create_topic(&member, 1, 1, &[]);
+    }
+    let application = chain.application(&sizegate, &[("bytes", "200000")]);
+    let arrived = said(&application, "dead_letter", LARGE, &chain.dead_letters());
+    assert_eq!(arrived["value_bytes"], 200_000);
+    let lines = application.lines();
+    assert!(
+        !lines.iter().any(|line| line["event"] == "refused"),
+        "{lines:?}"
+    );
+}
+
 /// The application argument that leaves the recoverer's producer at its default `max.request.size`.
 const DEFAULT_WRITER: (&str, &str) = ("writer-max-request-size", "default");
 

@@ -231,6 +231,8 @@ impl Error<'_> {
             source,
             name: name.map(Into::into),
             headroom_bytes: found.number(Field::HeadroomBytes).unwrap_or(0),
+            is_shared_with_main: source == LimitSource::Rule
+                && found.number(Field::HeadroomBytes).is_some(),
             member_limit: (found.text(Field::MemberLimit) == Some("writer"))
                 .then_some(MemberLimit::Writer)
                 .or(rule.map(|rule| MemberLimit::Rule(rule.into()))),

@@ -6,6 +6,7 @@ use sizegate_protocol::vocabulary::Codec;
 use super::producer;
 use crate::simulation::history::History;
 use crate::simulation::rules::{Limits, Rule, Rules};
+use crate::simulation::run::run;
 use crate::simulation::scenario::claims::{ClaimPlan, OFFLOAD, SCANS};
 use crate::simulation::scenario::lifetimes::{
     DEAD_LETTERS, FamilyPlan, HEADROOM_BYTES, LifetimePlan, OVERSIZED_LOGS, PARKED, Retention,
@@ -143,4 +144,20 @@ fn a_request_waits_for_slow_settings_once() {
         assert!(history.errors.is_empty(), "{:?}", history.errors);
         assert!(last.answered_at - last.started_at < max_ms, "{last:?}");
     }
+}
+
+#[test]
+fn only_the_first_connections_wait_for_the_families_of_a_slow_replica() {
+    // A Produce request would also wait for its topic's limit.
+    let joining = |at| client(at, 1, RequestPlan::JoinGroup { held_ms: 0 });
+    let mut scenario = with_member(PARKED, scenario(joining(100), &[]));
+    scenario.clients.extend([joining(1100), joining(2200)]);
+    let slow = FaultKind::SlowConfigs { delay_ms: 20_000 };
+    let history = run(&with_configs(slow, 0, 60_000, scenario));
+    let answered = Vec::from_iter(history.attempts.iter().map(|it| it.answered_at));
+    assert_eq!(answered.len(), 3);
+    assert!(
+        answered.iter().all(|at| (2000..2500).contains(at)),
+        "{answered:?}"
+    );
 }

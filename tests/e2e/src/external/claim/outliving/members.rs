@@ -141,3 +141,22 @@ fn tickets_that_a_member_can_receive_never_expire() {
     assert_eq!(objects(&deployment), [0, 1]);
     claim_text(&deployment.yaml(), &["retention-check"], 0);
 }
+
+#[test]
+fn a_long_lived_topic_named_errors_with_a_member_of_its_own_is_no_member_until_it_is_declared() {
+    let (mut deployment, _, errors) = family("-errors", &[MONTH, LIMIT]);
+    let dead_letters = deployment.create_topic("-errors-dlq", 1, &[MONTH, LIMIT]);
+    let proxy = deployment.start();
+    let refused = send(&proxy.bootstrap(), &errors, HUGE_BYTES);
+    assert_eq!(refused.code, MESSAGE_TOO_LARGE, "{refused:?}");
+    assert_eq!(objects(&deployment), [0, 0]);
+    let field = |topic: &Topic| format!("topic={}", topic.name);
+    proxy.log_line(&[&field(&errors), "which stops offloading by age"]);
+    proxy.log_line(&[&field(&dead_letters), "still offloads by age"]);
+
+    declare(&mut deployment, &errors, "");
+    assert_eq!(
+        send(&deployment.start().bootstrap(), &errors, HUGE_BYTES).code,
+        0
+    );
+}

@@ -1,0 +1,104 @@
+//! Leaves room for dead letters in the limits of a topic that is only named like a member.
+//!
+//! Invariants:
+//!
+//! * Only names are compared, so the room needs no login or listing, and exists for a topic's
+//!   first record.
+//! * The room only replaces refusals. It changes no other topic's limit, and never decides whether
+//!   a record is diverted or offloaded.
+
+use sizegate_config::Rule;
+use sizegate_config::families::MemberName;
+use sizegate_protocol::vocabulary::{Action, Gate, LIMITS, Limit};
+
+use crate::libraries::internal_topics::is_internal_to_kafka;
+use crate::rules::clients::ClientRules;
+use crate::rules::{Policy, TopicPolicy};
+
+impl Policy {
+    /// Raises each size limit that a topic shares with ordinary topics to the largest limit of its
+    /// possible main topics, plus the headroom. The limits stay enforced.
+    pub(super) fn leave_room_for_dead_letters(
+        &self,
+        topic: &str,
+        client: &ClientRules,
+        policy: &mut TopicPolicy,
+    ) {
+        if !policy.configured().any(|limit| limit.gate != Gate::Ratio) {
+            return;
+        }
+        let Some(name) = self.name_with_room(topic, client) else {
+            return;
+        };
+        let is_rule_shared = self.first_rule(topic, client).is_none_or(|rule| {
+            let ordinary = name.ordinary_names();
+            ordinary.iter().any(|name| self.rule_matches(rule, name))
+        });
+        let of_mains = self.enforced_limits_of_mains(&name, client);
+        let raise = |own: &Limit| {
+            let is_top_level = own.name.as_deref() == Some(LIMITS);
+            if !is_top_level && !is_rule_shared {
+                return own.clone();
+            }
+            let larger = of_mains
+                .iter()
+                .filter(|main| main.gate == own.gate && main.value > own.value);
+            let largest = larger.max_by_key(|main| main.value).unwrap_or(own);
+            let headroom_bytes = if own.gate.grows() {
+                self.family_config().headroom_bytes
+            } else {
+                0
+            };
+            Limit {
+                value: largest.value.saturating_add(headroom_bytes),
+                headroom_bytes,
+                is_shared_with_main: true,
+                ..largest.clone()
+            }
+        };
+        let limits = policy.configured().map(raise).collect();
+        policy.totals = policy.totals.iter().map(raise).collect();
+        policy.set_configured(limits);
+    }
+
+    /// Returns the parsed name of a topic that gets room because of its name.
+    fn name_with_room<'a>(&self, topic: &'a str, client: &ClientRules) -> Option<MemberName<'a>> {
+        if !self.family_config().detect {
+            return None;
+        }
+        let name = MemberName::parse(topic)?;
+        // Under these actions, a higher limit would leave the record to a broker that refuses it.
+        let action = action_of(self.rule_for_client(topic, client));
+        let is_excluded = matches!(action, Action::Divert | Action::Offload)
+            || !self.enforcing_mains(topic).is_empty()
+            || is_internal_to_kafka(topic)
+            || self.is_own_topic(topic);
+        (!is_excluded).then_some(name)
+    }
+
+    /// Returns the limits that bound the records of the possible main topics. Their producer may be
+    /// this client or an unidentified one.
+    fn enforced_limits_of_mains(&self, name: &MemberName<'_>, client: &ClientRules) -> Vec<Limit> {
+        let anyone = ClientRules::default();
+        let mut clients = vec![client, &anyone];
+        clients.dedup();
+        let mut limits = Vec::new();
+        for main in name.possible_mains() {
+            for client in &clients {
+                match action_of(self.rule_for_client(main, client)) {
+                    Action::Reject | Action::Redeem | Action::Divert => {
+                        limits.extend(self.resolve_rules(main, client).configured().cloned());
+                    }
+                    // Consumers can receive records of any size from such a topic.
+                    Action::Observe | Action::Offload => {}
+                }
+            }
+        }
+        limits
+    }
+}
+
+/// Returns the configured action, even in observe mode, so that observing predicts enforcing.
+fn action_of(rule: Option<&Rule>) -> Action {
+    rule.map_or(Action::Reject, |rule| rule.action)
+}
