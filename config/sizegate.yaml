@@ -37,8 +37,8 @@ cluster:
     # A PEM file of CAs to trust instead of the system's.
     #ca_file: /etc/sizegate/brokers-ca.pem
     # A PEM client certificate, for brokers that set `ssl.client.auth`. It is presented on every client's broker
-    # connection, so clients must log in with SASL unless `listener.bind` is a loopback address. Put a certificate for
-    # sizegate's own use in `cluster.admin.tls`.
+    # connection, so clients must log in with SASL unless `listener.bind` is a loopback address and
+    # `listener.proxy_protocol` is not set. Put a certificate for sizegate's own use in `cluster.admin.tls`.
     #cert_file: /etc/sizegate/client.pem
     # The unencrypted PEM private key of `cert_file`. Set both or neither.
     #key_file: /etc/sizegate/client-key.pem
@@ -296,12 +296,15 @@ limits:
     # Advice for the producer's owner. Every refusal message of this rule includes it.
     #remedy: "Put the note in the object store: https://wiki.example/notes"
 
-# A family is a main topic with its retry and dead-letter topics. A dead letter is the original record plus headers, so
-# the main topic's effective limit is the smallest of its own limit and each member's limit minus the headroom. A member
-# without its own rule reports the records above its main topic's rule limits plus the headroom, but accepts them. [live]
+# A family is a main topic with its retry and dead-letter topics. A dead letter is the original record plus headers, so a
+# declared main topic's effective limit is the smallest of its own limit and each member's limit minus the headroom. A
+# declared member without its own rule reports the records above its main topic's rule limits plus the headroom, but
+# accepts them. [live]
 families:
-  # Detects families by common names such as `orders-retry`, `orders-dlt` and `orders.DLT`. Detected families only
-  # produce warnings.
+  # Detects families by common names such as `orders-retry`, `orders-dlt` and `orders.DLT`. Under the top-level
+  # `limits` and under rules that reject or observe, such a topic gets its main topic's limits plus the headroom.
+  # Without a reference store, a detected member that outlives the claim check's objects stores its values itself, if
+  # the broker accepts them. Only a declared family lowers its main topic's limits; a detected one causes a warning.
   detect: true
   # The extra room that retry and dead-letter topics need, mostly for stack traces in headers.
   headroom: 64KiB
