@@ -154,18 +154,26 @@ fn the_index_links_to_every_page_of_the_manual() {
     }
 }
 
-/// `external::readme` runs the guide's commands against a real broker, so this comparison validates the README's commands too.
 #[test]
-fn the_quick_start_uses_the_commands_of_the_getting_started_guide() {
-    let guide = document("docs/getting-started.md").blocks("sh").join("\n");
-    let readme = document("README.md").blocks("sh").join("\n");
-    let commands: Vec<&str> = readme
-        .lines()
-        .filter(|line| line.contains("--bootstrap-server"))
-        .collect();
-    assert_eq!(commands.len(), 3, "{commands:?}");
-    for command in commands {
-        assert!(guide.lines().any(|line| line == command), "{command}");
+fn getting_started_is_short() {
+    let text = document("docs/getting-started.md").text;
+    assert!(text.split_whitespace().count() <= 600);
+}
+
+#[test]
+fn the_monitoring_guide_starts_with_five_metrics_and_their_labels() {
+    let guide = document("docs/monitoring.md");
+    assert_eq!(guide.anchors()[1], "key-metrics");
+    let reference = document("docs/reference/metrics.md").text;
+    let table = guide.section("Key metrics").text;
+    let rows = Vec::from_iter(table.lines().filter(|line| line.starts_with("| `")));
+    assert_eq!(rows.len(), 5, "{rows:?}");
+    for row in rows {
+        let shown = Vec::from_iter(row.split('|').map(str::trim));
+        let start = format!("| {} |", shown[1]);
+        let listed = reference.lines().find(|line| line.starts_with(&start));
+        let labels = listed.expect(row).split('|').nth(3).unwrap();
+        assert_eq!(shown[2], labels.trim(), "{row}");
     }
 }
 

@@ -1,12 +1,12 @@
-//! Tests that the guides' commands work against a real broker and print what the guides show. The README's quick start uses
-//! some of the same commands.
+//! Tests that the commands of the README and the guides work against a real broker, and print what
+//! the pages show.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use sizegate_test_support::command::shell;
-use sizegate_test_support::guide::Guide;
+use sizegate_test_support::guide::{Guide, is_abridged};
 use sizegate_test_support::kafka::{SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
@@ -20,16 +20,21 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// The addresses in the guide, which the test replaces with its own.
 const KAFKA: &str = "localhost:9092";
 const SIZEGATE: &str = "localhost:19092";
+/// The quick start's record, sent with the other clients that the README mentions.
+const OTHER_CLIENTS: [&str; 2] = [
+    r"head -c 100000 /dev/zero | tr '\0' x | kcat -P -b localhost:19092 -t quickstart",
+    r#"python3 -c "from kafka import KafkaProducer as P; P(bootstrap_servers='localhost:19092').send('quickstart', b'x' * 100000).get(60)""#,
+];
 
-/// Returns the lines of the guide's first shell block that contains `word`.
+/// Returns the lines of the README's first shell block that contains `word`.
 fn quick_start(word: &str) -> Vec<String> {
-    let blocks = document("docs/getting-started.md").blocks("sh");
+    let blocks = document("README.md").blocks("sh");
     let block = blocks.iter().find(|block| block.contains(word));
-    let block = block.unwrap_or_else(|| panic!("the guide shows no {word}"));
+    let block = block.unwrap_or_else(|| panic!("the README shows no {word}"));
     block.lines().map(str::to_owned).collect()
 }
 
-/// Starts sizegate with the guide's command, but on other ports. Returns the process and its admin address.
+/// Starts sizegate with the README's command, but on other ports. Returns the process and its admin address.
 fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::SocketAddr) {
     let lines = quick_start("sizegate run --bootstrap-servers");
     let line = lines.last().unwrap();
@@ -84,7 +89,8 @@ fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings
         assert!(said.unwrap_or_default().contains(&words), "{words}: {log}");
     }
 
-    let lines = quick_start("kafka-console-producer.sh");
+    let mut lines = quick_start("kafka-console-producer.sh");
+    lines.extend(OTHER_CLIENTS.map(str::to_owned));
     assert_eq!(lines.len(), 4, "{lines:?}");
     for (refused, line) in lines.iter().enumerate() {
         assert!(line.contains(SIZEGATE), "{line}");
@@ -96,8 +102,12 @@ fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings
         };
         assert!(printed.contains(shown), "{line}\n{printed}");
         if shown.starts_with("sizegate") {
-            Guide::read("docs/getting-started.md")
-                .assert_shows("kafka-console-producer.sh", &printed);
+            let message = "… record 1 of 1 is 100,011 bytes, 34,475 more than the record limit of 65,536 set by the \
+                           configuration's limits. …";
+            assert!(is_abridged(message, &printed), "{line}\n{printed}");
+        }
+        if line.contains("kafka-console-producer.sh") {
+            Guide::read("README.md").assert_shows("kafka-console-producer.sh", &printed);
         }
         let (_, refusals) = http::get(admin, "/api/v1/refusals?topic=quickstart").unwrap();
         let refusals: serde_json::Value = serde_json::from_str(&refusals).unwrap();
@@ -116,15 +126,6 @@ fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings
         );
     }
     assert_eq!(kafka.latest_offset("quickstart", 0), 0, "nothing is stored");
-
-    let (dir, guide) = (
-        new_dir("quick-start"),
-        Guide::read("docs/getting-started.md"),
-    );
-    let config = guide.block("rules:").replace(KAFKA, &kafka.bootstrap());
-    std::fs::write(dir.join("sizegate.yaml"), config).unwrap();
-    let words = "sizegate check";
-    guide.assert_shows(words, &printed_by(&guide.block(words), &dir, 0));
 }
 
 /// Runs commands that must exit with `code`, and returns their standard output.

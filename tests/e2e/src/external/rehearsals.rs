@@ -8,6 +8,7 @@ mod applications;
 mod backlog;
 mod clients;
 mod config_file;
+mod getting_started;
 mod journeys;
 mod pages;
 mod pasted;

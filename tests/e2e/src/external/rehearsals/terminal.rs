@@ -77,10 +77,17 @@ impl Terminal {
         }
     }
 
+    /// Starts a command that keeps running.
+    pub fn start(&self, command: &str) -> Supervised {
+        Supervised::spawn(
+            &self.command(&format!("exec {command}")),
+            &new_dir("server"),
+        )
+    }
+
     /// Runs a `sizegate run` command, and waits until the admin server at `admin` reports readiness.
     pub fn start_sizegate(&self, command: &str, admin: SocketAddr) -> Supervised {
-        let process =
-            Supervised::spawn(&self.command(&format!("exec {command}")), &new_dir("proxy"));
+        let process = self.start(command);
         eventually(HANG_TIMEOUT, "sizegate is ready", || {
             assert!(process.is_running(), "{}", process.output_tail());
             matches!(http::get(admin, "/readyz"), Ok((200, _))).then_some(())
