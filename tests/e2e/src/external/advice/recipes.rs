@@ -10,7 +10,8 @@ use sizegate_test_support::guide::{Guide, is_abridged};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::script;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
+    eventually, http,
 };
 
 /// A proxy that enforces the guide's rule, and the directory with its file.
@@ -108,6 +109,42 @@ fn a_lower_limit_is_tried_while_the_old_one_stays_enforced() {
     for (limit, code) in [("128KiB", 0), ("256KiB", 0), ("large", 64)] {
         fs::write(&proposed, lowered.replace("64KiB", limit)).unwrap();
         assert_eq!(site.run("review.json"), (code, String::new()), "{limit}");
+    }
+}
+
+#[test]
+fn observing_the_lower_limit_finds_the_senders_that_a_full_list_omits() {
+    let (site, [orders, _]) = Site::start("");
+    let clients = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    let send = || {
+        for (index, client) in clients.iter().enumerate() {
+            site.send(client, &orders, 100_000 - 1_000 * index, 1, 0);
+        }
+    };
+    send();
+    let step = guide().part("Lowering a limit").steps().remove(0);
+    step.expect("The list has five clients at most");
+    let (_, senders) = site.run(".senders[]");
+    let listed = senders.lines().map(|line| line.split('\t').next().unwrap());
+    assert_eq!(Vec::from_iter(listed), clients[..5]);
+
+    step.expect("deploy the copy with `action: observe`");
+    assert_eq!(site.run("> proposed.yaml").0, 1);
+    step.skip();
+    let proposed = site.dir.join("proposed.yaml");
+    let observing = fs::read_to_string(&proposed).unwrap() + "    action: observe\n";
+    fs::write(&proposed, observing).unwrap();
+    fs::rename(proposed, site.dir.join("sizegate.yaml")).unwrap();
+    eventually(Duration::from_secs(60), "the file is reloaded", || {
+        let metrics = site.sizegate.metrics();
+        let reloads = metrics.sum("config_reloads_total", &[("result", "success")]);
+        (reloads > 0.0).then_some(())
+    });
+    send();
+    let (_, refusals) = http::get(site.sizegate.admin(), "/api/v1/refusals").unwrap();
+    for client in clients {
+        let field = format!(r#""client_id":"{client}""#);
+        assert!(refusals.contains(&field), "{client}: {refusals}");
     }
 }
 

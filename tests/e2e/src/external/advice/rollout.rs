@@ -58,7 +58,14 @@ fn send_traffic(sizegate: &Sizegate, [main, retry, dead_letter]: &[Topic; 3]) {
 
 #[test]
 fn the_observed_traffic_passes_in_full_after_enforcing() {
-    for source in ["sizegate suggest", "sizegate scan"] {
+    // The guide uses `scan`. The reference offers `suggest` too, which needs every record measured.
+    for (source, inspection) in [
+        (block("sizegate scan"), ""),
+        (
+            "sizegate suggest --from http://localhost:9644".to_owned(),
+            "inspection: {decode: always}\n",
+        ),
+    ] {
         // Use a dedicated cluster, because `check` reports on all topics.
         let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
         let main = kafka.create_topic("orders", 1, 1, &[]);
@@ -72,26 +79,25 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
         let member = |name| kafka.create_topic(name, 1, 1, &[]);
         let topics = [main.clone(), member("orders-retry"), member("orders-dlt")];
         let families = family();
-        fs::write(&file, format!("{observing}{families}")).unwrap();
+        fs::write(&file, format!("{observing}{inspection}{families}")).unwrap();
         let sizegate = Sizegate::builder(&kafka.bootstrap())
             .file(file.to_str().unwrap())
             .start();
         send_traffic(&sizegate, &topics);
-        let follow = |words: &str| {
+        let follow = |command: &str| {
             // Remove `--last`, because this test's records have a fixed timestamp.
-            let command = block(words)
-                .replace(" --last 24h", "")
+            let command = command
+                .replace(" --last 7d", "")
                 .replace("localhost:9644", &sizegate.admin().to_string());
             let bind = format!("export SIZEGATE__LISTENER__BIND={}", sizegate.bootstrap());
             stdout(&shell(&dir, &format!("{bind}\n{command}")))
         };
 
-        let suggested = follow(source);
+        let suggested = follow(&source);
         let rules = &suggested[suggested.find("\nrules:").unwrap()..];
         assert_eq!(rules.matches(" record_bytes: ").count(), 1, "{suggested}");
-        let (base, _) = observing.split_once("inspection:").unwrap();
         let enforce = |rules: &str| {
-            let config = format!("{base}{rules}{families}");
+            let config = format!("{observing}{rules}{families}");
             fs::write(&file, &config).unwrap();
             let aligned = stdout(&shell(&dir, "sizegate align --config sizegate.yaml"));
             assert!(aligned.contains("All families are aligned"), "{aligned}");
@@ -129,7 +135,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
         // The main topic may hold larger records from before the rule existed. A consumer can still fail to process
         // one, so the dead-letter topic must accept it.
         assert_eq!(code(&topics[2], Record::filled(250_000)), 0);
-        guide().assert_shows("sizegate probe", &follow("sizegate probe"));
+        guide().assert_shows("sizegate probe", &follow(&block("sizegate probe")));
     }
 }
 

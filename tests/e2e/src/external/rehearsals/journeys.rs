@@ -10,7 +10,7 @@ use super::pages::{
 };
 use super::reader::{Reader, UNMATCHED};
 
-/// Returns traffic for which `suggest` proposes the limits shown in the rollout guide.
+/// Returns traffic for which `scan` proposes the limits shown in the rollout guide.
 fn rolled_out(topic: &str) -> Traffic {
     Traffic {
         oversized_bytes: 150_000,

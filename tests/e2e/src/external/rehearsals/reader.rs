@@ -211,13 +211,6 @@ impl Reader {
         }
     }
 
-    pub fn start_or_restart_sizegate(&mut self, command: &str) {
-        if self.sizegate.is_some() {
-            self.stop_sizegate();
-        }
-        self.start_sizegate(command);
-    }
-
     pub fn stop_sizegate(&mut self) {
         terminal::stop(self.sizegate.take().unwrap());
     }

@@ -17,7 +17,7 @@ pub struct Choices {
     /// Whether other rules must stay enforced. If so, the reader sets `action: observe` on the topic's rule instead of `mode:
     /// observe`.
     pub keeps_other_rules: bool,
-    /// Whether the reader uses the rule that `suggest` prints. Otherwise the reader uses the guide's rule, and declares a
+    /// Whether the reader uses the rule that `scan` prints. Otherwise the reader uses the guide's rule, and declares a
     /// family.
     pub takes_suggestion: bool,
     pub blocks_direct_access: bool,
@@ -45,16 +45,14 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
             "Lowering a limit"
             | "A week of violations"
             | "Finding producers that bypass sizegate" => return step.skip(),
-            "Survey the cluster" => {
-                let would_refuse = reader.has_rule(topic);
-                reader.terminal.follow(&mut step, would_refuse.into());
+            "Turn on observe mode" => {
                 observe(reader, &mut step, choices);
                 reader.terminal.follow(&mut step, 0);
                 return;
             }
             "Move the producers" => {
-                step.expect("or restart it if it is running");
-                reader.start_or_restart_sizegate(&step.take("sh"));
+                step.expect("unless it is running");
+                reader.start_sizegate(&step.take("sh"));
                 reader.move_producers();
             }
             "Choose limits" => choose_limits(reader, &mut step, choices),
@@ -119,13 +117,8 @@ fn choose_limits(reader: &mut Reader, step: &mut Step, choices: Choices) {
     {
         rule.push_str(OBSERVING);
     }
-    step.expect(&format!(
-        "in place of any rule for `{topic}`, and remove the `inspection` line"
-    ));
-    reader.edit(|file| {
-        put_rule(file, &rule);
-        remove(file, "inspection");
-    });
+    step.expect(&format!("in place of any rule for `{topic}`"));
+    reader.edit(|file| put_rule(file, &rule));
     if !choices.takes_suggestion {
         step.expect("(families.md) now");
         families::follow(reader);
