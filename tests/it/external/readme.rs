@@ -34,7 +34,8 @@ fn quick_start(word: &str) -> Vec<String> {
     block.lines().map(str::to_owned).collect()
 }
 
-/// Starts sizegate with the README's command, but on other ports. Returns the process and its admin address.
+/// Starts sizegate with the README's command, but on other ports. Returns the process and its admin
+/// address.
 fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::SocketAddr) {
     let lines = quick_start("sizegate run --bootstrap-servers");
     let line = lines.last().unwrap();

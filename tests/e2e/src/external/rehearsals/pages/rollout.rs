@@ -17,8 +17,8 @@ pub struct Choices {
     /// Whether other rules must stay enforced. If so, the reader sets `action: observe` on the topic's rule instead of `mode:
     /// observe`.
     pub keeps_other_rules: bool,
-    /// Whether the reader uses the rule that `scan` prints. Otherwise the reader uses the guide's rule, and declares a
-    /// family.
+    /// Whether the reader uses the rule that `scan` prints. Otherwise the reader uses the guide's
+    /// rule, and declares a family.
     pub takes_suggestion: bool,
     pub blocks_direct_access: bool,
 }
