@@ -312,7 +312,7 @@ families:
   #members:
       # Required. The main topic. A pattern gives each matching topic its own family.
     #- main: orders
-      # The retry topics. `{main}` stands for the main topic's name. Only topics that exist count.
+      # The retry topics. `{main}` stands for the main topic's name. Only existing ones limit the main topic.
       #retry: ["{main}-retry*"]
       # The dead-letter topics, written like `retry`.
       #dead_letter: ["{main}-dlt"]
