@@ -30,8 +30,8 @@ const OVERLAPS: &str =
     "overlaps of the rules' patterns, which are too many; --cluster compares the existing topics";
 const CLIENTS: &str = "rules with `clients`, whose patterns have too many combinations";
 const FAMILIES: &str = "families that only a pattern names, except for one example each; --cluster compares the existing ones";
-const MEMBER_LIMITS: &str = "the limits of family members at the broker, which are assumed to be at least Kafka's default; --cluster \
-                             reads them";
+const MEMBER_LIMITS: &str = "the limits of family members at the broker, which are assumed to be at least Kafka's default; \
+                             --cluster reads them";
 /// The settings that can refuse a record outside of any rule.
 const OTHER_SETTINGS: [(&str, &str); 2] = [
     (

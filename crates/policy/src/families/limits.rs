@@ -4,8 +4,9 @@
 //! A member reports the size limits that it inherits, but is exempt from them. Its main topic can hold larger records, such as
 //! older ones, and refusing their dead letters would only block a consumer. Inherited limits therefore lower nothing either.
 //!
-//! Invariant: only configured members of enforcing families change another topic's limit. A member's limit that the headroom uses up
-//! changes nothing, because the main topic would refuse every record.
+//! Invariant: only configured members of enforcing families change another topic's limit. A
+//! member's limit that the headroom uses up changes nothing, because the main topic would refuse
+//! every record.
 
 use std::sync::Arc;
 
