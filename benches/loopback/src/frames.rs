@@ -36,6 +36,11 @@ pub const BATCH_HEADER_BYTES: usize = 61;
 
 /// The block size of `SnappyOutputStream` in the Java client.
 const XERIAL_CHUNK_BYTES: usize = 32 << 10;
+/// The header of the Java client's lz4 frames: independent blocks of 64 KiB, and no optional field.
+pub const JAVA_LZ4_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
+pub const LZ4_BLOCK_BYTES: usize = 64 << 10;
+/// The bit of a block's length that marks an uncompressed block.
+const LZ4_UNCOMPRESSED_FLAG: u32 = 1 << 31;
 
 /// The version of Fetch requests. It identifies topics by id, and its responses can end with broker addresses.
 pub const FETCH_VERSION: i16 = 17;
@@ -98,12 +103,20 @@ impl Codec {
                 out
             }
             Self::Lz4 => {
-                let info = lz4_flex::frame::FrameInfo::new()
-                    .block_size(lz4_flex::frame::BlockSize::Max64KB)
-                    .block_mode(lz4_flex::frame::BlockMode::Independent);
-                let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
-                encoder.write_all(records).expect("cannot write to a Vec");
-                encoder.finish().expect("cannot write to a Vec")
+                // lz4_flex's encoder adds the content size to a short frame, which Java's does not.
+                let mut out = JAVA_LZ4_HEADER.to_vec();
+                for chunk in records.chunks(LZ4_BLOCK_BYTES) {
+                    let compressed = lz4_flex::block::compress(chunk);
+                    let (block, flag) = if compressed.len() < chunk.len() {
+                        (&compressed[..], 0)
+                    } else {
+                        (chunk, LZ4_UNCOMPRESSED_FLAG)
+                    };
+                    out.extend_from_slice(&(block.len() as u32 | flag).to_le_bytes());
+                    out.extend_from_slice(block);
+                }
+                out.extend_from_slice(&0_u32.to_le_bytes());
+                out
             }
             Self::Zstd => {
                 let mut encoder = zstd::Encoder::new(Vec::new(), 3).expect("a zstd encoder");

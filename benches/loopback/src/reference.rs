@@ -6,12 +6,9 @@
 use std::io;
 use std::time::Duration;
 
-use crate::frames::{BATCH_HEADER_BYTES, Codec};
+use crate::frames::{BATCH_HEADER_BYTES, Codec, JAVA_LZ4_HEADER, LZ4_BLOCK_BYTES};
 use crate::process;
 
-/// The size of the header of an lz4 frame without optional fields.
-const LZ4_HEADER_BYTES: usize = 7;
-const LZ4_BLOCK_BYTES: i32 = 64 << 10;
 const XERIAL_HEADER_BYTES: usize = 16;
 
 /// The reference decoders (liblz4, snap, libzstd and libdeflate), with their contexts and one output buffer.
@@ -28,7 +25,7 @@ impl Libraries {
         Ok(Self {
             gzip: libdeflater::Decompressor::new(),
             zstd: zstd::bulk::Decompressor::new()?,
-            output: vec![1; batch_bytes.max(LZ4_BLOCK_BYTES as usize)],
+            output: vec![1; batch_bytes.max(LZ4_BLOCK_BYTES)],
             batch_bytes,
         })
     }
@@ -70,8 +67,10 @@ impl Libraries {
             Codec::Snappy => blocks(&payload[XERIAL_HEADER_BYTES..], u32::from_be_bytes)
                 .map(|block| Ok(snap::raw::Decoder::new().decompress(block, output)?))
                 .sum(),
-            Codec::Lz4 => blocks(&payload[LZ4_HEADER_BYTES..], u32::from_le_bytes)
-                .map(|block| lz4::block::decompress_to_buffer(block, Some(LZ4_BLOCK_BYTES), output))
+            Codec::Lz4 => blocks(&payload[JAVA_LZ4_HEADER.len()..], u32::from_le_bytes)
+                .map(|block| {
+                    lz4::block::decompress_to_buffer(block, Some(LZ4_BLOCK_BYTES as i32), output)
+                })
                 .sum(),
         }
     }
