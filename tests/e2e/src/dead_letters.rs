@@ -83,20 +83,15 @@ fn the_advice_for_a_refused_dead_letter_makes_it_pass_and_loosens_no_main_topic(
         let text = refused.text.unwrap();
         assert!(
             text.contains("for its main topic")
-                && text.contains("give this topic a rule of its own with a larger"),
+                && text.contains("give this topic a rule of its own with"),
             "{text}"
         );
 
         let mut by_refusal = config.clone();
-        let key = text
-            .split("with a larger ")
-            .nth(1)
-            .unwrap()
-            .split('.')
-            .next()
-            .unwrap();
-        let own =
-            json!({"name": "own", "topics": ["orders-dlq"], "limits": {key: 2 * OVERSIZED_BYTES}});
+        let setting = text.split("a rule of its own with ").nth(1).unwrap();
+        let setting = setting.split('.').next().unwrap();
+        let mut own = json!({"name": "own", "topics": ["orders-dlq"]});
+        merge(&mut own, &format!("limits:\n  {setting}"));
         by_refusal["rules"].as_array_mut().unwrap().insert(0, own);
 
         let mut by_explain = config.clone();

@@ -217,9 +217,11 @@ fn a_limit_that_the_old_ones_imply_is_only_a_change() {
     let family = "families: {members: [{main: a, dead_letter: [a-dlt]}]}";
     let with = |limit: &str| format!("limits: {{record_bytes: 16000, {limit}}}");
     let record = with("");
+    let ceiling = "limits: {record_bytes: 950KiB}".to_owned();
     let offloading = |limits: &str| format!("{limits}, action: offload");
     for (old, new, more, is_stricter) in [
         (record.clone(), record.clone(), family, false),
+        (ceiling.clone(), ceiling, family, false),
         (record.clone(), with("value_bytes: 16000"), "", false),
         (record.clone(), with("value_bytes: 15000"), "", true),
         (record.clone(), with("estimate_bytes: 17000"), "", false),

@@ -83,7 +83,7 @@ pub(super) enum Target {
     MemoryLimit,
     Rule(String, RuleKey),
     /// A limit in whichever rule applies to this topic.
-    RuleFor(String, Gate),
+    RuleFor(String, RuleKey),
     /// The limit of a side topic that must be created.
     NewTopic(String),
     Topic(String, TopicKey),
@@ -103,6 +103,9 @@ pub(super) enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RuleKey {
     Limit(Gate),
+    /// The removal of a limit that a dead-letter topic shares, whatever the size is. A number of its
+    /// own would hold exactly, and so refuse dead letters once the main topic's limit is raised.
+    NoLimit(Gate),
     /// `offload.max_bytes`
     OffloadMaximum,
     /// A maximum in `topic_config`.
@@ -129,14 +132,14 @@ impl Cure {
         let (gate, name) = (limit.gate, limit.name.as_deref().unwrap_or(LIMITS));
         // A limit of the `limits` section is overridden in a rule, so that it still applies to the other topics.
         let in_rule = |rule: &str, topic: &str| match rule {
-            LIMITS => Target::RuleFor(topic.to_owned(), gate),
+            LIMITS => Target::RuleFor(topic.to_owned(), RuleKey::Limit(gate)),
             _ => Target::Rule(rule.to_owned(), RuleKey::Limit(gate)),
         };
         let target = match (limit.source, &limit.member_limit) {
             (LimitSource::Broker, _) if gate == Gate::Frame => Target::SOCKET,
             _ if gate == Gate::Frame => Target::Frame,
             (LimitSource::Rule, _) if limit.is_shared_with_main => {
-                Target::RuleFor(topic.to_owned(), gate)
+                Target::RuleFor(topic.to_owned(), RuleKey::NoLimit(gate))
             }
             (LimitSource::Rule, _) => in_rule(name, topic),
             (LimitSource::Family, Some(MemberLimit::Rule(rule))) => in_rule(rule, name),

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use regex::Regex;
+use regex_syntax::hir::HirKind;
 
 use super::topic_index::literal_prefix;
 use super::{DeclaredFamily, TopicIndex};
@@ -68,8 +69,7 @@ impl DeclaredMembers {
     }
 
     fn add(&mut self, pattern: &TopicPattern, main: DeclaredMain) {
-        let mut required_text = String::new();
-        let prefix = match pattern {
+        let (prefix, required_text) = match pattern {
             TopicPattern::Exact(name) => {
                 let name = name.replace(MAIN, &main.topic);
                 self.exact.entry(name).or_default().push(main);
@@ -77,12 +77,16 @@ impl DeclaredMembers {
             }
             TopicPattern::Glob(glob) => {
                 let glob = glob.replace(MAIN, &main.topic);
+                let first = glob.split(WILDCARDS).next().unwrap_or_default();
                 let longest = glob.split(WILDCARDS).max_by_key(|text| text.len());
-                required_text.push_str(longest.unwrap_or_default());
-                glob.split(WILDCARDS).next().unwrap_or_default().to_owned()
+                (first.to_owned(), longest.unwrap_or_default().to_owned())
             }
             TopicPattern::Regex(source) => {
-                literal_prefix(&source.replace(MAIN, &regex::escape(&main.topic)))
+                let source = source.replace(MAIN, &regex::escape(&main.topic));
+                (
+                    literal_prefix(&source),
+                    longest_literal(&source).unwrap_or_default(),
+                )
             }
         };
         self.prefix_lengths.insert(prefix.len());
@@ -118,4 +122,16 @@ impl DeclaredMembers {
         }
         mains
     }
+}
+
+/// Returns the longest literal in a regular expression that is a sequence of parts.
+fn longest_literal(source: &str) -> Option<String> {
+    let HirKind::Concat(parts) = regex_syntax::parse(source).ok()?.into_kind() else {
+        return None;
+    };
+    let literals = parts.into_iter().filter_map(|part| match part.into_kind() {
+        HirKind::Literal(literal) => String::from_utf8(literal.0.into_vec()).ok(),
+        _ => None,
+    });
+    literals.max_by_key(String::len)
 }

@@ -37,7 +37,7 @@ const PREFIXES: [(&str, MemberKind); 3] = [
 
 /// Words that mark a dead-letter topic as its whole name or as its start. Detection ignores these
 /// names, because they often contain no main topic.
-const LEADING_WORDS: [&str; 10] = [
+const LEADING_WORDS: [&str; 11] = [
     "dlq",
     "dlt",
     "deadletter",
@@ -48,6 +48,7 @@ const LEADING_WORDS: [&str; 10] = [
     "dead-letters",
     "dead-letterqueue",
     "dead-letter-queue",
+    "dead-letter-topic",
 ];
 
 /// The characters that separate the parts of a name.
@@ -440,6 +441,7 @@ mod tests {
             ("DeadLetterQueue", "", "x"),
             ("dead_letter.queue", "", "x"),
             ("dead-letter-orders", "orders", "orders x-orders"),
+            ("dead_letter_topic_a", "a", "a x_a"),
             ("DLQOrders", "Orders", "Orders xOrders"),
             ("shop.dlq", "shop", "shop shop.x"),
             ("a-retry-0-dlt", "a-retry-0 a-0-dlt a a-0", "a a-0 a-x-0-x"),

@@ -36,8 +36,7 @@ impl Policy {
         });
         let of_mains = self.enforced_limits_of_mains(&name, client);
         let raise = |own: &Limit| {
-            let is_top_level = own.name.as_deref() == Some(LIMITS);
-            if !is_top_level && !is_rule_shared {
+            if !is_top_level(own) && !is_rule_shared {
                 return own.clone();
             }
             let larger = of_mains
@@ -76,8 +75,11 @@ impl Policy {
         (!is_excluded).then_some(name)
     }
 
-    /// Returns the limits that bound the records of the possible main topics. Their producer may be
+    /// Returns the limits that rules enforce for the possible main topics. Their producer may be
     /// this client or an unidentified one.
+    ///
+    /// The top-level limits do not count, because they apply to any name. Otherwise, `logs.error`
+    /// would escape a rule for `logs.*` through a topic `logs` that need not exist.
     fn enforced_limits_of_mains(&self, name: &MemberName<'_>, client: &ClientRules) -> Vec<Limit> {
         let anyone = ClientRules::default();
         let mut clients = vec![client, &anyone];
@@ -94,8 +96,13 @@ impl Policy {
                 }
             }
         }
+        limits.retain(|limit| !is_top_level(limit));
         limits
     }
+}
+
+fn is_top_level(limit: &Limit) -> bool {
+    limit.name.as_deref() == Some(LIMITS)
 }
 
 /// Returns the configured action, even in observe mode, so that observing predicts enforcing.

@@ -4,7 +4,7 @@ use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
     BATCHING_BYTES, Field, Gate, LIMITS, Limit, LimitSource, MemberLimit, Note, OFFLOAD_MAX_BYTES,
-    Size,
+    Size, no_limit,
 };
 
 use super::builder::RefusalBuilder;
@@ -108,8 +108,9 @@ pub(super) fn write_default(
     let limit = &refusal.violation.limit;
     if limit.is_shared_with_main && refusal.violation.unreadable.is_none() {
         advice.raise = Some(format!(
-            "ask an administrator to give this topic a rule of its own with a larger {}",
-            limit.gate.limit_key()
+            "ask an administrator to give this topic a rule of its own with {}: {}",
+            limit.gate.limit_key(),
+            no_limit(limit.gate)
         ));
     }
     let needs_plan = !others.exceeded.is_empty() || others.needs_plan && advice.raise.is_some();

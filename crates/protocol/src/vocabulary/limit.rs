@@ -55,6 +55,15 @@ impl Limit {
     }
 }
 
+/// Returns the value with which a rule has no limit of its own at a gate.
+pub const fn no_limit(gate: Gate) -> &'static str {
+    match gate {
+        // `none` would also leave the topic's own limit to the broker.
+        Gate::Batch => "inherit",
+        _ => "none",
+    }
+}
+
 /// The origin of a family member's limit, other than its broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberLimit {

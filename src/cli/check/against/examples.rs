@@ -1,7 +1,10 @@
 //! Finds topic names and clients that stand for all others, because the rules treat every other one like one of them.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
+use regex_automata::PatternID;
+use regex_automata::hybrid::LazyStateID;
 use serde::Serialize;
 use sizegate_config::families::member_words;
 use sizegate_config::{Clients, Config, MAIN, NamePattern, TopicPattern};
@@ -82,14 +85,9 @@ pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec
     if !configs.iter().any(|config| config.families.detect) {
         return Some(Vec::new());
     }
-    let mut endings = Vec::new();
-    for separator in ['-', '.', '_'] {
-        let words = member_words().chain(["DLT", "DLQ", "retry-0"]);
-        let own = Vec::from_iter(words.map(|word| format!("{separator}{word}")));
-        endings.push((format!("{separator}x"), own));
-    }
     let excluded = HashSet::from_iter(listed.iter().copied().chain(NO_NAMES));
     let mut automaton = Automaton::new(&topic_patterns(configs))?;
+    let mut endings_by_state = HashMap::new();
     let mut mains = HashSet::new();
     let mut combinations = HashSet::new();
     let mut with_ending = Vec::new();
@@ -104,22 +102,43 @@ pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec
         if mains.insert(main.clone()) {
             with_prefix.push(format!("dlq.{word}"));
         }
-        for (ordinary, endings) in &endings {
-            let of_ordinary = automaton.matches(state, ordinary)?;
-            for ending in endings {
-                let name = format!("{word}{ending}");
-                let of_name = automaton.matches(state, ending)?;
-                if !excluded.contains(&*name)
-                    && combinations.insert((main.clone(), of_ordinary.clone(), of_name))
-                {
-                    with_ending.push(name);
-                }
+        let groups = match endings_by_state.entry(state) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(member_endings(&mut automaton, state)?),
+        };
+        for (matches, endings) in groups.iter() {
+            let mut names = endings.iter().map(|ending| format!("{word}{ending}"));
+            if let Some(name) = names.find(|name| !excluded.contains(&**name))
+                && combinations.insert((main.clone(), matches.clone()))
+            {
+                with_ending.push(name);
             }
         }
     }
     let mut names = [with_ending, with_prefix].concat();
     names.retain(|name| name.len() <= MAX_TOPIC_NAME_BYTES && !excluded.contains(&**name));
     Some(names)
+}
+
+/// The conventional endings of members' names, by the patterns that match the resulting name and its
+/// ordinary name.
+type Endings = Vec<([BTreeSet<PatternID>; 2], Vec<String>)>;
+
+/// Groups the endings that the word of this state can get, the most common first.
+fn member_endings(automaton: &mut Automaton, state: LazyStateID) -> Option<Endings> {
+    let mut groups = Endings::new();
+    for separator in ['-', '.', '_'] {
+        let of_ordinary = automaton.matches(state, &format!("{separator}x"))?;
+        for word in member_words().chain(["DLT", "DLQ", "retry-0"]) {
+            let ending = format!("{separator}{word}");
+            let matches = [automaton.matches(state, &ending)?, of_ordinary.clone()];
+            match groups.iter_mut().find(|(known, _)| *known == matches) {
+                Some((_, endings)) => endings.push(ending),
+                None => groups.push((matches, vec![ending])),
+            }
+        }
+    }
+    Some(groups)
 }
 
 /// Returns a client for each combination of matching `clients` patterns, or `None` if there are too many.

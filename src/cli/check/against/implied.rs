@@ -2,10 +2,11 @@
 
 use sizegate_policy::TopicPolicy;
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES};
-use sizegate_protocol::inspect::safe_alone_bytes;
-use sizegate_protocol::vocabulary::{Action, Codec, Gate};
+use sizegate_protocol::vocabulary::{Action, Gate};
 
 const HEADER_BYTES: u64 = BATCH_HEADER_BYTES as u64;
+/// An upper bound on a codec's own header and trailer.
+const CODEC_FRAMING_BYTES: u64 = 64;
 
 /// The largest uncompressed sizes that a policy accepts; `None` where it sets no bound.
 #[derive(Debug, Clone, Copy, Default)]
@@ -49,15 +50,17 @@ impl AcceptedSizes {
     }
 }
 
-/// Returns whether encoded records of this size are within a limit, whatever their content is.
+/// Returns whether encoded records of this size are within a limit, even if they do not compress.
 fn fits(bytes: u64, gate: Gate, limit_bytes: u64) -> bool {
     match gate {
         Gate::Record | Gate::Key | Gate::Value | Gate::Headers => bytes <= limit_bytes,
         Gate::Estimate => bytes.saturating_add(ESTIMATE_OVERHEAD_BYTES) <= limit_bytes,
         Gate::Uncompressed => bytes.saturating_add(HEADER_BYTES) <= limit_bytes,
-        Gate::Batch => Codec::ALL
-            .iter()
-            .all(|codec| bytes <= safe_alone_bytes(limit_bytes, *codec)),
+        Gate::Batch => {
+            // Each codec stores incompressible data almost unchanged. lz4 adds the most, 1 in 255.
+            let added_bytes = (bytes / 128).saturating_add(HEADER_BYTES + CODEC_FRAMING_BYTES);
+            bytes.saturating_add(added_bytes) <= limit_bytes
+        }
         Gate::Ratio | Gate::Codec | Gate::Frame | Gate::Config => false,
     }
 }

@@ -290,9 +290,9 @@ impl Draft<'_> {
             Target::Budget => self.config.memory_budget_bytes = value,
             Target::MemoryLimit => self.config.memory_limit = MemoryLimit::Bytes(value),
             Target::Writer(main) => return self.raise_writers(main, value),
-            Target::RuleFor(topic, gate) => {
+            Target::RuleFor(topic, key) => {
                 let name = self.rule_for(topic);
-                return self.set(Target::Rule(name, RuleKey::Limit(*gate)), value);
+                return self.set(Target::Rule(name, *key), value);
             }
             Target::Rule(name, key) => return self.raise_rule(name, *key, value),
             Target::Topic(name, key @ (TopicKey::Message | TopicKey::Segment)) => {
@@ -458,12 +458,12 @@ impl Draft<'_> {
                 ..shared
             },
         );
-        // The limits of a rule for a dead-letter topic alone hold exactly, so they must include
-        // the room that the topic had.
+        // The limits of a rule for a dead-letter topic alone hold exactly, so the copy must not
+        // keep those that had room.
         for after in self.configured_limits() {
             let with_room = before.iter().find(|it| it.gate == after.gate);
             if let Some(limit) = with_room.filter(|it| it.value > after.value) {
-                self.raise_rule(&name, RuleKey::Limit(limit.gate), limit.value);
+                self.raise_rule(&name, RuleKey::NoLimit(limit.gate), limit.value);
             }
         }
     }
@@ -527,6 +527,8 @@ fn raise_in_rule(rule: &mut Rule, key: RuleKey, value: u64) -> Option<()> {
         RuleKey::Limit(Gate::Batch) => rule.limits.batch_bytes = Some(BatchLimit::Bytes(value)),
         RuleKey::Limit(Gate::Ratio) => rule.limits.ratio = Some(ConfiguredLimit::At(value as f64)),
         RuleKey::Limit(gate) => *rule.limits.size_mut(gate)? = Some(ConfiguredLimit::At(value)),
+        RuleKey::NoLimit(Gate::Batch) => rule.limits.batch_bytes = Some(BatchLimit::Inherit),
+        RuleKey::NoLimit(gate) => *rule.limits.size_mut(gate)? = Some(ConfiguredLimit::None),
         RuleKey::OffloadMaximum => rule.offload.as_mut()?.max_bytes = Some(value),
         RuleKey::Bound(key) => {
             let governed = rule.topic_config.as_mut()?;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use sizegate_config::families::is_named_like_member;
 use sizegate_config::size_text;
-use sizegate_protocol::vocabulary::{Codec, Gate};
+use sizegate_protocol::vocabulary::{Codec, Gate, no_limit};
 
 use super::{Change, Cure, RuleKey, Step, Target, TopicKey};
 use crate::explain::Question;
@@ -136,13 +135,12 @@ impl Plan {
             Target::Writer(main) => return writer_changes(main, *bytes, values),
             Target::Frame | Target::Budget | Target::MemoryLimit => restart_change(values),
             Target::Rule(name, _) => self.rule_change(name, values),
-            Target::RuleFor(topic, _) => {
-                let text = if is_named_like_member(topic) {
-                    format!(
+            Target::RuleFor(topic, key) => {
+                let text = match key {
+                    RuleKey::NoLimit(_) => format!(
                         "Give {topic} a rule of its own in sizegate, before any other that matches it, and set this in it:"
-                    )
-                } else {
-                    format!("Set this in sizegate's rule for {topic}:")
+                    ),
+                    _ => format!("Set this in sizegate's rule for {topic}:"),
                 };
                 Change::new(Step::Topic, "rule", None, &text, yaml(values))
             }
@@ -276,14 +274,12 @@ fn path(target: &Target) -> Vec<&'static str> {
         Target::Frame => vec!["listener", "frame_bytes"],
         Target::Budget => vec!["memory", "budget"],
         Target::MemoryLimit => vec!["memory", "limit"],
-        Target::Rule(_, RuleKey::Limit(gate)) | Target::RuleFor(_, gate) => {
-            vec!["limits", gate.limit_key()]
-        }
-        Target::Rule(_, RuleKey::OffloadMaximum) => vec!["offload", "max_bytes"],
-        Target::Rule(_, RuleKey::Bound(TopicKey::Segment)) => {
-            vec!["topic_config", "segment_bytes", "max"]
-        }
-        Target::Rule(_, RuleKey::Bound(_)) => vec!["topic_config", "max_message_bytes", "max"],
+        Target::Rule(_, key) | Target::RuleFor(_, key) => match key {
+            RuleKey::Limit(gate) | RuleKey::NoLimit(gate) => vec!["limits", gate.limit_key()],
+            RuleKey::OffloadMaximum => vec!["offload", "max_bytes"],
+            RuleKey::Bound(TopicKey::Segment) => vec!["topic_config", "segment_bytes", "max"],
+            RuleKey::Bound(_) => vec!["topic_config", "max_message_bytes", "max"],
+        },
         _ => Vec::new(),
     }
 }
@@ -299,9 +295,11 @@ fn yaml(values: &[(&Target, u64)]) -> String {
             .map(|(depth, key)| format!("{}{key}:", "  ".repeat(depth)))
             .collect();
         let value = match target {
-            Target::Rule(_, RuleKey::Limit(Gate::Ratio)) | Target::RuleFor(_, Gate::Ratio) => {
-                value.to_string()
-            }
+            Target::Rule(_, key) | Target::RuleFor(_, key) => match key {
+                RuleKey::Limit(Gate::Ratio) => value.to_string(),
+                RuleKey::NoLimit(gate) => no_limit(*gate).to_owned(),
+                _ => size_text(*value),
+            },
             _ => size_text(*value),
         };
         lines.push(format!("{} {value}", keys.join("\n")));

@@ -138,8 +138,7 @@ fn every_verb_gate_and_source_is_read_back() {
                 Gate::Record,
                 Family,
                 Some(MemberLimit::Rule("limits".into())),
-                "Give orders-dlt a rule of its own in sizegate, before any other that matches it, and set this in it: limits: \
-                 record_bytes: 2816KiB",
+                "rule for orders-dlt: limits: record_bytes: 2816KiB",
             ),
         ]
         .map(|(gate, source, member, words)| (limit(gate, source, member), words.to_owned())),

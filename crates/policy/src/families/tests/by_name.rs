@@ -92,3 +92,12 @@ fn observe_mode_reports_the_limit_that_enforcing_would_have() {
     ));
     assert_eq!(record_bytes(&policy, "orders-dlq"), Some(51_000));
 }
+
+#[test]
+fn a_name_does_not_trade_its_patterns_limit_for_the_top_level_one() {
+    let policy = policy(&format!(
+        "{LIMIT}families: {{headroom: 1000}}\n\
+         rules: [{{name: r, topics: ['logs.*'], limits: {{record_bytes: 4000}}}}]"
+    ));
+    assert_eq!(record_bytes(&policy, "logs.error"), Some(5_000));
+}

@@ -163,11 +163,16 @@ fn excuse(
         || of_main
             .iter()
             .all(|(key, bytes)| own.get(key) >= Some(bytes));
+    let main_lacks = |(key, bytes): (&&str, &u64)| {
+        let has_larger_default = of_main.get(key).is_some_and(|of_main| of_main > bytes)
+            && file.set_by_rule(name.main, producer, key).is_none();
+        !of_main.contains_key(key) || has_larger_default
+    };
     if name.ordinary.is_empty() || !is_implied {
         Some("another name")
     } else if own.keys().any(|key| file.is_exact(name, writer, key)) {
         Some("a limit for dead letters")
-    } else if own.keys().any(|key| !of_main.contains_key(key)) {
+    } else if own.iter().any(main_lacks) {
         Some("a main topic that lacks the limit")
     } else if !file.enforces(name.main, producer) {
         Some("a main topic that observes or offloads")

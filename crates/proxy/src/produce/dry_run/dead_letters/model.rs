@@ -236,6 +236,10 @@ impl File {
         limits
     }
 
+    pub(super) fn set_by_rule(&self, topic: &str, client: Option<&str>, key: &str) -> Option<u64> {
+        *self.rule(topic, client)?.limits.get(key)?
+    }
+
     /// Returns whether a topic is a member of the enforcing family.
     pub(super) fn is_declared(&self, topic: &str) -> bool {
         let is_covered = MEMBERS.iter().any(|glob| matches(glob, topic));
@@ -268,9 +272,9 @@ impl File {
             for main in name.possible_mains {
                 for producer in [client, None] {
                     if self.enforces(main, producer)
-                        && let Some(of_main) = self.written(main, producer).get(key)
+                        && let Some(of_main) = self.set_by_rule(main, producer, key)
                     {
-                        *bytes = (*bytes).max(*of_main);
+                        *bytes = (*bytes).max(of_main);
                     }
                 }
             }
