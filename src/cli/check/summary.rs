@@ -88,7 +88,10 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
         .map_or("", |_| ", PROXY protocol from trusted networks");
     let tls = |present: bool| if present { " (TLS)" } else { "" };
     let memory = config.memory_plan();
-    let mut ceilings = memory.pools.ceilings(config.listener.frame_bytes.into());
+    let mut ceilings = memory.pools.ceilings(
+        config.listener.frame_bytes.into(),
+        config.rewriting_actions(),
+    );
     let (about, depending) = match memory.socket_buffer_bytes {
         Some(_) => ("", ""),
         None => ("about ", " (depends on the kernel)"),

@@ -13,7 +13,7 @@ use sizegate_advice::findings::claims::{
 use sizegate_advice::findings::{Comparison, Finding};
 use sizegate_cluster::Cluster;
 use sizegate_protocol::text::{counted, grouped};
-use sizegate_protocol::vocabulary::Action;
+use sizegate_protocol::vocabulary::{Action, OFFLOAD_MAX_BYTES};
 use sizegate_store::{Store, Stores};
 use sizegate_ticket::{Namespace, StoreKind, UsedKey};
 
@@ -142,7 +142,9 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
             .iter()
             .map(|unread| format!("claim_check: {unread}")),
     );
-    if samples.unsampled > 0 {
+    // Without a ticket or a fallback topic, nothing suggests that a claim check was ever used.
+    let has_evidence = !samples.found.is_empty() || !likely.is_empty();
+    if samples.unsampled > 0 && has_evidence {
         audit.notes.push(format!(
             "{} of the {} with a rule were not sampled for tickets of a removed claim_check, because the sample is limited \
              to {} MiB and in time",
@@ -235,16 +237,26 @@ fn suspects(comparison: &Comparison<'_>, marked: &BTreeSet<String>) -> Suspects 
 fn consumer_limit(comparison: &Comparison<'_>) -> Option<String> {
     let config = comparison.config;
     let frame = u64::from(config.listener.frame_bytes);
-    let offloads = config
+    let offloading = config
         .rules
         .iter()
-        .any(|rule| rule.action == Action::Offload);
-    (offloads && frame > LIBRDKAFKA_RECEIVE_BYTES).then(|| {
+        .filter(|rule| rule.action == Action::Offload);
+    let maxima = offloading.map(|rule| {
+        let max_bytes = rule.offloading().and_then(|offload| offload.max_bytes);
+        max_bytes.unwrap_or(frame).min(frame)
+    });
+    let value_bytes = maxima.max()?;
+    let setting = if value_bytes < frame {
+        OFFLOAD_MAX_BYTES
+    } else {
+        "listener.frame_bytes"
+    };
+    (value_bytes > LIBRDKAFKA_RECEIVE_BYTES).then(|| {
         format!(
-            "listener.frame_bytes admits offloaded values of up to {} bytes, but a librdkafka consumer stops at a record \
-             above its receive.message.max.bytes ({} by default). If values can be that large, raise that setting in \
-             the consumers",
-            grouped(frame),
+            "{setting} admits offloaded values of up to {} bytes, but a librdkafka consumer stops at a record above its \
+             receive.message.max.bytes ({} by default). If values can be that large, raise that setting in the consumers; \
+             otherwise, set a lower {OFFLOAD_MAX_BYTES}",
+            grouped(value_bytes),
             grouped(LIBRDKAFKA_RECEIVE_BYTES)
         )
     })

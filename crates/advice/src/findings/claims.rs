@@ -31,7 +31,7 @@ fn stop_expiring(claim: &ClaimCheck, topic: &str) -> Fix {
         &format!(
             "{}, or stop offloading with `action: redeem`. With either, produce the existing large values again before \
              claim_check.retention ends if they are needed for longer",
-            prerequisites::reference_store(Some(claim))
+            prerequisites::reference_store(claim)
         ),
     )
 }
@@ -208,7 +208,7 @@ fn short_retention(
                     &[holder.topic],
                     &format!(
                         " with `lifetime: reference`{}",
-                        prerequisites::reference_store(Some(claim))
+                        prerequisites::reference_store(claim)
                     ),
                 ),
             )

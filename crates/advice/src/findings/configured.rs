@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sizegate_config::families::TopicIndex;
+use sizegate_config::families::{TopicIndex, infer_family};
 use sizegate_config::{BatchLimit, Config, Limits, MAIN, Rule, TopicPattern};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES, Gate, LIMITS};
@@ -12,6 +12,7 @@ use super::{
     ComparedValue, Comparison, Finding, FindingRule, MAX_MESSAGE_BYTES, Severity, prerequisites,
 };
 use sizegate_policy::Policy;
+use sizegate_policy::libraries::internal_topics::internal_topic_owner;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let config = comparison.config;
@@ -72,16 +73,12 @@ fn unmatched_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         .filter(|rule| rule.topics.len() > 1)
     {
         let is_unmatched = |pattern: &&TopicPattern| names.matching(pattern, MAIN).is_empty();
-        let unmatched: Vec<String> = rule
-            .topics
-            .iter()
-            .filter(is_unmatched)
-            .map(TopicPattern::text)
-            .collect();
+        let mut unmatched = Vec::from_iter(rule.topics.iter().filter(is_unmatched));
         if unmatched.len() == rule.topics.len() {
             continue;
         }
-        found.extend(unmatched.into_iter().map(|pattern| Finding {
+        unmatched.retain(|pattern| !is_precaution(rule, pattern));
+        found.extend(unmatched.into_iter().map(TopicPattern::text).map(|pattern| Finding {
             severity: Severity::Warning,
             rule: FindingRule::PatternMatchesNoTopic,
             topics: Vec::new(),
@@ -93,6 +90,16 @@ fn unmatched_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             also: None,
         }));
     }
+}
+
+/// Returns whether a glob exempts the topics that a framework may create later, as `scan` and
+/// `suggest` advise. Such a glob need not match yet.
+fn is_precaution(rule: &Rule, pattern: &TopicPattern) -> bool {
+    let TopicPattern::Glob(glob) = pattern else {
+        return false;
+    };
+    rule.action == Action::Observe
+        && (internal_topic_owner(glob, false).is_some() || infer_family(glob, &|_| true).is_some())
 }
 
 fn small_limits(
@@ -111,7 +118,7 @@ fn small_limits(
         rule: FindingRule::SmallBatchLimit,
         topics: Vec::new(),
         values: vec![ComparedValue::new(of, "batch_bytes", small, "config")],
-        why: small_batch_warning(is_handled),
+        why: small_batch_warning(config, is_handled),
         fix: format!(
             "Use record_bytes: {small} instead of batch_bytes in {of} of the configuration{}",
             prerequisites::decoding(config)
@@ -152,6 +159,9 @@ fn unused_rules(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             patterns.join(" "),
             "config",
         )];
+        if matching.is_empty() && rule.topics.iter().all(|it| is_precaution(rule, it)) {
+            continue;
+        }
         // A topic that is hidden from sizegate may match.
         let hidden = comparison.facts.hidden.iter();
         if matching.is_empty()

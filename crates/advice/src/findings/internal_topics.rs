@@ -113,6 +113,11 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             ),
         };
         let suggests_offloading = owner == InternalTopicOwner::Streams && offloading_rule.is_none();
+        let claim = if suggests_offloading {
+            comparison.config.claim_check.as_ref()
+        } else {
+            None
+        };
         found.push(Finding {
             severity: Severity::Warning,
             rule: FindingRule::InternalTopic,
@@ -120,8 +125,8 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             why: why(owner).to_owned(),
             fix,
             topics,
-            also: suggests_offloading.then(|| {
-                let store = prerequisites::reference_store(comparison.config.claim_check.as_ref());
+            also: claim.map(|claim| {
+                let store = prerequisites::reference_store(claim);
                 [
                     OFFLOAD_STREAMS,
                     store,

@@ -23,11 +23,10 @@ pub(super) fn decoding(config: &Config) -> &'static str {
 }
 
 /// Completes the advice to offload with `lifetime: reference`.
-pub(super) fn reference_store(claim: Option<&ClaimCheck>) -> &'static str {
-    match claim.map(|claim| &claim.reference_store) {
-        None => " (which needs a claim_check section with a reference_store)",
-        Some(None) => " (which needs claim_check.reference_store)",
-        Some(Some(_)) => "",
+pub(super) const fn reference_store(claim: &ClaimCheck) -> &'static str {
+    match claim.reference_store {
+        None => " (which needs claim_check.reference_store)",
+        Some(_) => "",
     }
 }
 

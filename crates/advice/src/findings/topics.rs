@@ -1,5 +1,6 @@
 //! Compares a topic's settings with each other and with sizegate's limits.
 
+use sizegate_config::Config;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
     Action, BATCHING_BYTES, Codec, Gate, LIMITS, Limit, LimitSource,
@@ -309,7 +310,10 @@ fn small_limit(
         rule: FindingRule::SmallBatchLimit,
         topics: vec![topic.name.to_string()],
         values: vec![ComparedValue::limit(&*topic.name, &limit)],
-        why: small_batch_warning(policy.offload.is_some() || policy.side_topic.is_some()),
+        why: small_batch_warning(
+            comparison.config,
+            policy.offload.is_some() || policy.side_topic.is_some(),
+        ),
         fix: comparison.set_topic(&topic.name, &[(key, needed)]),
         also: record_limit(comparison, topic, limit.value)
             .map(|advice| format!("and {advice}").into()),
@@ -324,11 +328,13 @@ fn record_limit(comparison: &Comparison<'_>, topic: &TopicFacts, bytes: u64) -> 
 }
 
 /// Describes the harm of a small batch limit. `is_handled` says that the rule already diverts or offloads large records.
-pub(super) fn small_batch_warning(is_handled: bool) -> String {
-    let large = if is_handled {
-        ""
-    } else {
-        " A large record still fails its batch, unless the rule has action: divert or offload."
+pub(super) fn small_batch_warning(config: &Config, is_handled: bool) -> String {
+    let large = match config.rewriting_actions() {
+        _ if is_handled => String::new(),
+        Some(actions) => {
+            format!(" A large record still fails its batch, unless the rule has action: {actions}.")
+        }
+        None => " A large record still fails its batch.".to_owned(),
     };
     format!(
         "librdkafka, franz-go, kafka-go and sarama collect up to about 1 MiB of small records in a batch and lose all of \

@@ -98,6 +98,7 @@ pub struct MemoryPlan {
     missing_bytes: u64,
     is_container_limit: bool,
     is_derived: bool,
+    has_claim_check: bool,
 }
 
 impl Config {
@@ -146,6 +147,7 @@ impl MemoryPlan {
             missing_bytes: 0,
             is_container_limit: config.memory_limit == MemoryLimit::Container,
             is_derived: !config.has_explicit_budget(),
+            has_claim_check: config.claim_check.is_some(),
         };
         let Some(limit_bytes) = limit_bytes else {
             return plan;
@@ -221,9 +223,13 @@ impl MemoryPlan {
     pub fn warning(&self) -> Option<String> {
         let limit = self.limit_text().filter(|_| self.missing_bytes > 0)?;
         Some(if self.is_derived {
+            let advised = if self.has_claim_check {
+                "128MiB with a claim check"
+            } else {
+                "64MiB"
+            };
             format!(
-                "the memory limit of {limit} is too low, so the process can be killed under load: allow at least 64MiB, \
-                 or 128MiB with a claim check"
+                "the memory limit of {limit} is too low, so the process can be killed under load: allow at least {advised}"
             )
         } else {
             format!(

@@ -105,7 +105,8 @@ impl MemoryPools {
     }
 
     /// Describes the largest work that fits, with one phrase for each ceiling that a request of `frame_bytes` can reach.
-    pub fn ceilings(&self, frame_bytes: u64) -> Vec<String> {
+    /// `actions` are the configuration's [`rewriting_actions`](crate::Config::rewriting_actions).
+    pub fn ceilings(&self, frame_bytes: u64, actions: Option<&str>) -> Vec<String> {
         let text = |bytes: u64| size_text(bytes.saturating_sub(bytes % 1024));
         let mut ceilings = Vec::new();
         if self.max_buffered_bytes < frame_bytes {
@@ -123,10 +124,12 @@ impl MemoryPools {
                 text(window_bytes)
             ));
         }
-        ceilings.push(format!(
-            "diverts or offloads at most {} per decompressed batch",
-            text(self.max_rewritten_bytes)
-        ));
+        if let Some(actions) = actions {
+            ceilings.push(format!(
+                "can {actions} at most {} per decompressed batch",
+                text(self.max_rewritten_bytes)
+            ));
+        }
         ceilings
     }
 }

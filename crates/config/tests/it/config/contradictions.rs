@@ -431,8 +431,15 @@ fn valid_but_probably_unintended_settings_cause_advice() {
             "rules: [{name: a, topics: [t], limits: {batch_bytes: 64KiB}}]",
             vec![
                 "rule `a` has batch_bytes 64KiB: librdkafka, franz-go, kafka-go and sarama build batches of up to \
-                  about 1 MiB and lose the whole batch when it is refused; use record_bytes, with action: divert or \
-                  offload so that a large record does not fail its batch",
+                  about 1 MiB and lose the whole batch when it is refused; use record_bytes",
+            ],
+        ),
+        (
+            "rules: [{name: a, topics: [t], limits: {batch_bytes: 64KiB}}, {name: b, topics: [u], action: divert}]",
+            vec![
+                "rule `a` has batch_bytes 64KiB: librdkafka, franz-go, kafka-go and sarama build batches of up to \
+                  about 1 MiB and lose the whole batch when it is refused; use record_bytes, with action: divert \
+                  so that a large record does not fail its batch",
             ],
         ),
         ("limits: {batch_bytes: 1MiB}", vec![]),

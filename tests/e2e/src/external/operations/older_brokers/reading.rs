@@ -110,8 +110,14 @@ fn check_samples_16_mib_of_the_topics_that_probably_hold_no_tickets_and_counts_t
         (16 << 20..(16 << 20) + 9 * BATCH_BYTES).contains(&fetched_bytes),
         "{fetched_bytes}"
     );
+    assert!(!checked.to_string().contains("claim_check"), "{checked}");
+    // A fallback topic is evidence of a removed claim check.
+    for name in ["scans", "scans.claim.missing"] {
+        kafka.create_topic(name, 1, 1, &[]);
+    }
+    let checked = command::sizegate(&["check", "--cluster", "--output=json"], &yaml).json();
     assert_mentions(
         &checked["advice"],
-        " of the 48 topics with a rule were not sampled",
+        " of the 49 topics with a rule were not sampled",
     );
 }
