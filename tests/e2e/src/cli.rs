@@ -22,7 +22,6 @@ admin        http://127.0.0.1:9644
 mode         enforce
 frame_bytes  100MiB
 memory       no limit, with a budget of 512MiB
-             diverts or offloads at most 128MiB per decompressed batch
 
 RULE            SETTING  VALUE
 library-events  topics   library.events library.events.*
@@ -419,4 +418,52 @@ fn the_short_config_flag_and_kafkas_spelling_of_bootstrap_server_work() {
     let found: serde_json::Value = serde_json::from_str(&out(&output)).expect("JSON");
     assert_eq!(found["config"]["mode"], "observe");
     assert_eq!(found["config"]["cluster"]["bootstrap_servers"][0], "b:9092");
+}
+
+#[test]
+fn a_configuration_file_without_its_flag_gets_a_tip() {
+    for (arguments, has_tip) in [
+        (&["check", "sizegate.yaml"][..], true),
+        (&["run", "sizegate.yml"], true),
+        (&["divert", "redrive", "logs", "sizegate.yaml"], true),
+        (&["check", "orders"], false),
+        (&["suggest", "sizegate.yaml"], false),
+    ] {
+        let output = sizegate(arguments, &[]);
+        assert_eq!(output.status.code(), Some(64), "{arguments:?}");
+        let said = err(&output);
+        assert_eq!(said.contains("'--config sizegate.y"), has_tip, "{said}");
+    }
+}
+
+#[test]
+fn the_help_of_explain_groups_its_flags() {
+    let help = out(&sizegate(&["explain", "-h"], &[]));
+    for (heading, flag) in [
+        ("Errors and topic changes:", "--error"),
+        ("Source of the limits:", "--config"),
+        ("Record:", "--value-bytes"),
+        ("Producer:", "--client-id"),
+        ("Output:", "--details"),
+    ] {
+        let group = help.split("\n\n").find(|group| group.starts_with(heading));
+        assert!(group.is_some_and(|group| group.contains(flag)), "{help}");
+    }
+}
+
+#[test]
+fn check_mentions_diverting_and_offloading_only_if_they_are_configured() {
+    for (action, diverts) in [("reject", false), ("divert", true)] {
+        let (_dir, path) = file(&format!(
+            "cluster: {{bootstrap_servers: [b:9092]}}\nmemory: {{limit: 48MiB}}\n\
+             limits: {{batch_bytes: 64KiB}}\nrules: [{{name: a, topics: [a], action: {action}}}]"
+        ));
+        let arguments = ["check", "--no-secrets", "--config", path.to_str().unwrap()];
+        let said = out(&sizegate(&arguments, &[]));
+        assert_eq!(said.contains("can divert at most"), diverts, "{said}");
+        assert_eq!(said.contains("divert"), diverts, "{said}");
+        for word in ["offload", "claim", "store"] {
+            assert!(!said.contains(word), "{said}");
+        }
+    }
 }

@@ -4,6 +4,9 @@ use strsim::osa_distance;
 
 use crate::mistakes::kafka_keys::equivalent;
 
+/// The ending of the keys for sizes.
+const UNIT: &str = "_bytes";
+
 /// Returns the entry of `known` that is closest to `word`, provided that at most a third of the letters differ.
 pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     const MAX_WORD_BYTES: usize = 64;
@@ -13,10 +16,34 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
     let word = word.to_lowercase().replace('-', "_");
     known
         .into_iter()
-        .map(|candidate| (osa_distance(&word, candidate), candidate))
-        .filter(|(distance, candidate)| *distance <= candidate.len().min(word.len()).div_ceil(3))
+        .filter_map(|candidate| Some((distance(&word, candidate)?, candidate)))
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
+}
+
+/// Returns the number of edits between two similar keys. A unit that both end in does not make
+/// them similar.
+fn distance(word: &str, candidate: &str) -> Option<usize> {
+    let stems = word.strip_suffix(UNIT).zip(candidate.strip_suffix(UNIT));
+    let (word, candidate) = stems.unwrap_or((word, candidate));
+    let distance = osa_distance(word, candidate);
+    (distance <= candidate.len().min(word.len()).div_ceil(3)).then_some(distance)
+}
+
+/// Returns the limit among `fields` that a key such as `max_bytes` or `max_key_size` describes. A
+/// key that names no gate stands for the limit on records.
+fn described_limit<'a>(key: &str, fields: &[&'a str]) -> Option<&'a str> {
+    const GENERIC_WORDS: [&str; 6] = ["max", "maximum", "limit", "size", "bytes", "message"];
+    let key = key.to_lowercase();
+    let words = key.split(['_', '-', '.']);
+    let specific = Vec::from_iter(words.filter(|word| !GENERIC_WORDS.contains(word)));
+    let gate = match specific.as_slice() {
+        [] => "record",
+        [gate] => gate,
+        _ => return None,
+    };
+    let mut fields = fields.iter().copied();
+    fields.find(|field| field.strip_suffix(UNIT) == Some(gate))
 }
 
 /// Builds the message for an unknown key, with a suggestion if there is one.
@@ -41,7 +68,10 @@ pub(crate) fn unknown_key_message(
     if key == "mode" && fields.contains(&"action") {
         return "unknown key; write `action: observe` to observe one rule, or set `mode` at the top level for all".to_owned();
     }
-    if let Some(near) = equivalent(key, fields).or_else(|| nearest(key, fields.iter().copied())) {
+    let near = equivalent(key, fields)
+        .or_else(|| described_limit(key, fields))
+        .or_else(|| nearest(key, fields.iter().copied()));
+    if let Some(near) = near {
         return format!("unknown key; did you mean `{near}`? Keys allowed {allowed}");
     }
     if let Some((section, key)) = key.rsplit_once('.')

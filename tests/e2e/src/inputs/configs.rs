@@ -177,6 +177,25 @@ fn copy_and_paste_artifacts_are_reported_only_in_an_invalid_file() {
 }
 
 #[test]
+fn a_limit_in_other_words_gets_its_gates_key_as_a_suggestion() {
+    for (written, key) in [
+        ("max_bytes", "record_bytes"),
+        ("max_size", "record_bytes"),
+        ("message_bytes", "record_bytes"),
+        ("max_value_size", "value_bytes"),
+        ("kye_bytes", "key_bytes"),
+        ("header_bytes", "headers_bytes"),
+    ] {
+        assert_has(
+            &mistakes(format!("{MINIMAL}limits: {{{written}: 64KiB}}")),
+            &format!("did you mean `{key}`?"),
+        );
+    }
+    let unrelated = mistakes(format!("{MINIMAL}limits: {{row_bytes: 64KiB}}"));
+    assert!(!unrelated.contains("did you mean"), "{unrelated}");
+}
+
+#[test]
 fn a_kafka_setting_name_gets_the_equivalent_key_as_a_suggestion() {
     assert_has(
         &mistakes(sample("kafka-key.yaml")),
