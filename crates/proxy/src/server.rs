@@ -24,6 +24,7 @@ mod family_gaps;
 mod flush;
 mod listener;
 mod live_state;
+mod misalignment_log;
 mod readiness;
 mod threads;
 mod unusable_members;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the active families are those of the active configuration.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use sizegate_config::families::Family;
 use sizegate_policy::Policy;
 use tokio_util::sync::CancellationToken;
 
-use super::family_gaps::Misalignment;
+use super::misalignment_log::{MAX_LOG_LINES, MisalignmentLog};
 use super::unusable_members::{self, UnusableMember};
 use crate::clock;
 use crate::shared::Shared;
@@ -22,8 +22,6 @@ use crate::shared::Shared;
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// The interval between checks when no topic is created or deleted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The maximum number of members logged per check. Further members are only counted.
-const MAX_LOG_LINES: usize = 20;
 /// The maximum age of a new member's cached limits.
 const MAX_LIMITS_AGE: Duration = Duration::from_secs(1);
 
@@ -189,52 +187,6 @@ impl Shared {
             .map(|member| self.cluster.read_limits(member, None, MAX_LIMITS_AGE));
         // Errors are ignored: the next refresh retries.
         futures_util::future::join_all(reading).await;
-    }
-}
-
-/// The misalignments that have been logged, with the number of reasons for each.
-#[derive(Default)]
-struct MisalignmentLog(HashMap<(Arc<str>, Arc<str>), usize>);
-
-impl MisalignmentLog {
-    /// Logs each misalignment when it appears, when it gains a reason, and when it is resolved.
-    fn update(&mut self, misalignments: &[Misalignment]) {
-        let before = std::mem::take(&mut self.0);
-        self.0 = misalignments
-            .iter()
-            .map(|misalignment| (misalignment.pair.clone(), misalignment.reasons.len()))
-            .collect();
-        let is_new = |misalignment: &&Misalignment| {
-            let log = before.get(&misalignment.pair);
-            log.is_none_or(|log| *log < misalignment.reasons.len())
-        };
-        let new: Vec<&Misalignment> = misalignments.iter().filter(is_new).collect();
-        for misalignment in new.iter().take(MAX_LOG_LINES) {
-            tracing::warn!(
-                main = %misalignment.pair.0,
-                member = %misalignment.pair.1,
-                membership = %misalignment.membership,
-                alignment = %misalignment.alignment,
-                "records that fit the main topic may be too large for this family member: {}",
-                misalignment.reasons.join("; ")
-            );
-        }
-        let is_resolved = |pair: &&(Arc<str>, Arc<str>)| !self.0.contains_key(*pair);
-        let resolved: Vec<_> = before.keys().filter(is_resolved).collect();
-        for (main, member) in resolved.iter().take(MAX_LOG_LINES) {
-            tracing::info!(
-                %main,
-                %member,
-                "this family member is now aligned with its main topic"
-            );
-        }
-        let untold = new.len().max(resolved.len()).saturating_sub(MAX_LOG_LINES);
-        if untold > 0 {
-            tracing::warn!(
-                untold,
-                "the alignment of more family members changed: see /api/v1/families"
-            );
-        }
     }
 }
 

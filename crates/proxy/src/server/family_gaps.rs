@@ -3,13 +3,15 @@
 
 use std::sync::Arc;
 
+use sizegate_config::TopicPattern;
 use sizegate_config::families::{Alignment, Family, Member, Membership};
 use sizegate_policy::families::{
-    Gap, GapFix, LimitOwner, MemberRecords, decompression_gap, gaps, is_aligned, largest_gap,
+    Gap, GapFix, LimitOwner, MemberRecords, decompression_gap, gaps, is_aligned, is_detected,
+    largest_gap,
 };
 use sizegate_policy::{LearnedBatchLimit, Policy};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::Codec;
+use sizegate_protocol::vocabulary::{Codec, FindingRule};
 use sizegate_telemetry::FamilyAlignment;
 
 use crate::shared::Shared;
@@ -112,35 +114,72 @@ impl Shared {
         Some((fix.text(&member.topic, gap)?, command))
     }
 
-    /// Lists the misaligned members with their reasons. Configured members come first, because the number of log lines
-    /// is bounded.
+    /// Lists the misaligned members with their reasons, except for detected ones whose finding is
+    /// ignored.
     pub(super) fn misalignments(&self) -> Vec<Misalignment> {
         let policy = self.policy.load();
-        let mut misalignments = Vec::new();
-        for (family, member) in pairs(&policy) {
-            let gaps = self.gaps(&policy, &family.main, &member.topic);
-            let mut reasons: Vec<String> = gaps
-                .iter()
-                .filter(|gap| gap.is_open())
-                .map(|gap| {
-                    describe_gap(gap, &suffix(self.gap_advice(&policy, family, member, gap)))
+        let ignore = self.ignore.load();
+        let entries = Vec::from_iter(ignore.iter().map(|entry| {
+            let pattern = entry.topic.as_ref().map(TopicPattern::compile);
+            (entry.finding, pattern)
+        }));
+        let is_ignored = |it: &Misalignment| {
+            let (_, member) = &it.pair;
+            it.membership == Membership::Detected
+                && entries.iter().any(|(finding, pattern)| {
+                    *finding == it.finding && pattern.as_ref().is_none_or(|it| it.matches(member))
                 })
-                .collect();
-            reasons.extend(self.member_warnings(&policy, &family.main, &member.topic));
-            if member.membership == Membership::Detected && gaps.iter().any(Gap::is_open) {
-                reasons = vec!["run `sizegate check --cluster` for the fix".to_owned()];
-            }
-            if !reasons.is_empty() {
-                misalignments.push(Misalignment {
-                    pair: (Arc::clone(&family.main), Arc::clone(&member.topic)),
-                    membership: member.membership,
-                    alignment: family.alignment,
-                    reasons,
-                });
+        };
+        let mut misalignments = Vec::new();
+        for family in policy.families().all() {
+            let members = family.members.iter();
+            let found =
+                Vec::from_iter(members.filter_map(|it| self.misalignment(&policy, family, it)));
+            // `check --cluster` reports all problems of a detected family as the first finding.
+            let first = found.iter().map(|it| it.finding).min();
+            let mut reported = found.iter().filter(|it| Some(it.finding) == first);
+            if !(is_detected(family) && reported.all(is_ignored)) {
+                misalignments.extend(found.into_iter().filter(|it| !is_ignored(it)));
             }
         }
-        misalignments.sort_by_key(|misalignment| misalignment.membership);
         misalignments
+    }
+
+    fn misalignment(
+        &self,
+        policy: &Policy,
+        family: &Family,
+        member: &Member,
+    ) -> Option<Misalignment> {
+        let mut gaps = self.gaps(policy, &family.main, &member.topic);
+        gaps.retain(Gap::is_open);
+        let describe =
+            |gap| describe_gap(gap, &suffix(self.gap_advice(policy, family, member, gap)));
+        let mut reasons = Vec::from_iter(gaps.iter().map(describe));
+        reasons.extend(self.member_warnings(policy, &family.main, &member.topic));
+        (!reasons.is_empty()).then(|| Misalignment {
+            pair: (Arc::clone(&family.main), Arc::clone(&member.topic)),
+            membership: member.membership,
+            alignment: family.alignment,
+            finding: self.finding(policy, &family.main, &member.topic, &gaps),
+            reasons,
+        })
+    }
+
+    /// Returns the finding of `check --cluster` for a misaligned member with these open gaps.
+    fn finding(&self, policy: &Policy, main: &str, member: &str, gaps: &[Gap]) -> FindingRule {
+        let stored = |topic: &str| self.cluster.topic(topic)?.compression_type_at(None);
+        if gaps.iter().any(|gap| gap.holder != LimitOwner::Writer)
+            || policy.member_records(main, member) == MemberRecords::Originals
+        {
+            FindingRule::FamilyMemberTooSmall
+        } else if !gaps.is_empty() {
+            FindingRule::FamilyWriterTooSmall
+        } else if stored(main) != stored(member) {
+            FindingRule::FamilyCodec
+        } else {
+            FindingRule::FamilyUncompressed
+        }
     }
 }
 
@@ -198,5 +237,7 @@ pub(super) struct Misalignment {
     pub pair: (Arc<str>, Arc<str>),
     pub membership: Membership,
     pub alignment: Alignment,
+    /// The finding that `ignore` must name to accept it.
+    pub finding: FindingRule,
     pub reasons: Vec<String>,
 }

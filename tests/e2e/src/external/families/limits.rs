@@ -184,8 +184,8 @@ fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
 
 #[test]
 fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
-    // Use a dedicated broker. The proxy logs at most 20 family members at a time, so other tests' topics could keep
-    // this test's member out of the log.
+    // Use a dedicated broker. The proxy logs only the first detected member, so other tests'
+    // topics could keep this test's member out of the log.
     let kafka = &Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     for (yaml, membership) in [
@@ -707,21 +707,48 @@ fn a_member_that_does_not_exist_is_listed_as_absent_and_imposes_no_limit() {
     assert_eq!(produce(&mut connection, 13, &main, 1_048_588).code, 0);
 }
 
-/// The proxy logs the gaps of only a limited number of detected families, but always logs those of configured families.
 #[test]
-fn a_configured_familys_gap_is_logged_even_if_detected_families_exceed_the_log_limit() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
-    // Create more detected families than the proxy logs at a time. Their names sort before the configured family's name.
-    for n in 0..25 {
-        let main = unique(&format!("a{n}"));
-        kafka.create_topic(&main, 1, 1, &[]);
+fn detected_families_share_one_log_line_and_get_none_if_their_finding_is_ignored() {
+    // Use a dedicated broker, because other tests' families would be logged too.
+    let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
+    for main in ["a0", "a1", "a2", "b", "zz"] {
+        kafka.create_topic(main, 1, 1, &[]);
         kafka.create_topic(&format!("{main}-dlt"), 1, 1, &[]);
     }
-    let main = unique("zz");
-    kafka.create_topic(&main, 1, 1, &[]);
-    let member = format!("{main}-dlt");
-    kafka.create_topic(&member, 1, 1, &[]);
-    let sizegate = Sizegate::start(kafka, &config(&main, ", alignment: warn"));
+    for (entry, expected) in [
+        ("finding: family_codec", Some("and for 3 other detected")),
+        (
+            "finding: family_member_too_small, topic: 'a*'",
+            Some("b-dlt"),
+        ),
+        ("finding: family_member_too_small", None),
+    ] {
+        let yaml = config("zz", ", alignment: warn");
+        let yaml = format!("{yaml}\nignore: [{{{entry}, reason: theirs}}]");
+        let sizegate = Sizegate::start(&kafka, &yaml);
+        // A declared member is logged after the detected ones.
+        sizegate.log_line(&["may be too large", "zz-dlt", "configured"]);
+        let log = sizegate.log();
+        let lines = Vec::from_iter(log.lines().filter(|line| line.contains("detected")));
+        assert_eq!(lines.len(), usize::from(expected.is_some()), "{log}");
+        assert!(
+            expected.is_none_or(|words| lines[0].contains(words)),
+            "{log}"
+        );
+    }
+}
+
+#[test]
+fn only_a_limited_number_of_declared_members_is_logged() {
+    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let prefix = unique("many");
+    for n in 0..21 {
+        kafka.create_topic(&format!("{prefix}-{n}-main"), 1, 1, &[]);
+        kafka.create_topic(&format!("{prefix}-{n}-main-dlt"), 1, 1, &[]);
+    }
+    let yaml = format!(
+        "families: {{members: [{{main: '{prefix}-*-main', dead_letter: ['{{main}}-dlt'], alignment: warn}}]}}"
+    );
+    let sizegate = Sizegate::start(kafka, &yaml);
     sizegate.log_line(&["the alignment of more family members changed"]);
-    sizegate.log_line(&["may be too large", &member, "configured"]);
 }
