@@ -7,6 +7,7 @@
 
 mod causes;
 mod follow_up;
+mod other_records;
 mod question;
 mod reader;
 mod table;
@@ -62,6 +63,7 @@ pub const NOT_RECOGNISED: &str =
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Diagnosis {
     /// A sentence or two on who refused the record. For an ambiguous message, it says how to tell the causes apart.
+    /// If a producer's setting makes it lose other records too, it says what to change.
     pub verdict: String,
     /// The party; `None` if the message is ambiguous or reports no refusal.
     pub refused_by: Option<By>,
@@ -155,11 +157,16 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     .into_iter()
     .any(|fact| found.says(fact));
     let given_library = given.client.as_deref().and_then(reader::library_behind);
+    let mut verdict = verdict(&found, party);
+    // Every form of the answer starts with the verdict, while a complete one replaces the causes.
+    if let Some(remedy) = other_records::remedy(&found, &question) {
+        verdict = format!("{verdict} {remedy}");
+    }
     Some(Diagnosis {
         // A record that the producer refuses never reaches sizegate.
         safest: safest(&found, &question).filter(|_| party != Some(By::Client)),
         libraries: given_library.map_or_else(|| found.libraries.clone(), |library| vec![library]),
-        verdict: verdict(&found, party),
+        verdict,
         refused_by: party.filter(|_| is_refused),
         needs_plan: found.needs_plan() && causes.iter().all(|cause| cause.change.is_none()),
         causes,

@@ -241,6 +241,7 @@ fn add_fields(note: &RefusalNote, library: Option<Library>, message: &mut Messag
                 details.add(Field::SideTopic, topic);
             }
         }
+        RefusalNote::Unsplittable => _ = notes.insert(Note::Unsplittable),
         RefusalNote::OldFormat => _ = notes.insert(Note::OldFormat),
         RefusalNote::Exempt => _ = notes.insert(Note::Exempt),
         _ => {}

@@ -30,6 +30,7 @@ labelled! {
         Total = "total", Unmeasured = "unmeasured", NotShrinkable = "not_shrinkable", Recompressed = "recompressed",
         OldFormat = "old_format", Exempt = "exempt", Memory = "memory", Sequenced = "sequenced", Divertible = "divertible",
         NotDiverted = "not_diverted", SideFailed = "side_failed", Plan = "plan", OffloadMax = "offload_max",
+        Unsplittable = "unsplittable",
     }
 }
 

@@ -302,3 +302,26 @@ fn the_library_that_a_refusal_names_as_its_client_identifies_the_sender() {
         "Flush.MaxMessages",
     );
 }
+
+#[test]
+fn a_refusals_remedy_for_the_other_records_is_kept() {
+    for (library, note, words) in [
+        (
+            Library::Java,
+            RefusalNote::Unsplittable,
+            "set batch.size below 1000000 to deliver the other records",
+        ),
+        (
+            Library::Sarama,
+            RefusalNote::ProducerStops(false),
+            "disable its idempotence",
+        ),
+    ] {
+        let builder = || of_records(&[1_300_000, 200]).client(Some(library), None);
+        let text = builder().notes([note]).build().text;
+        assert_says(&text, words);
+        // The complete answer shows only the verdict.
+        assert!(diagnosed(&text).verdict.contains(words), "{text}");
+        assert!(!diagnosed(&builder().build().text).verdict.contains(words));
+    }
+}

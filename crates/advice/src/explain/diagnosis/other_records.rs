@@ -1,0 +1,31 @@
+//! Repeats a refusal's remedy for the valid records that its producer loses too.
+//!
+//! Raising a limit does not replace this remedy, because the next oversized record has the same
+//! effect.
+
+use sizegate_protocol::vocabulary::{Field, Note};
+
+use super::reader::Found;
+use crate::explain::Question;
+
+/// Returns the change in the producer that keeps its other records, if the refusal has one.
+pub(super) fn remedy(found: &Found, question: &Question) -> Option<String> {
+    if found.notes(Note::Unsplittable) {
+        let limit_bytes = found.number(Field::LimitBytes)?;
+        let location = question
+            .framework()
+            .map(|framework| format!(" {}.", framework.setting_location("batch.size")));
+        Some(format!(
+            "This Java client cannot split a batch that its batch.size allows, so set batch.size \
+             below {limit_bytes} to deliver the other records.{}",
+            location.unwrap_or_default()
+        ))
+    } else if found.notes(Note::Sequenced) && found.has(Field::ProducerStops) {
+        Some(
+            "This producer's later sends can fail too. To prevent that, disable its idempotence."
+                .to_owned(),
+        )
+    } else {
+        None
+    }
+}
