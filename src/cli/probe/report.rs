@@ -47,14 +47,16 @@ impl ProbeReport {
     }
 
     /// Returns whether a lower limit refuses even the step that is within a gate's limit, and its steps show nothing else. A step
-    /// that both this gate and the broker refuse shows that their limits agree.
+    /// that both this gate and the broker refuse shows that their limits agree, and a compressed
+    /// one that this gate refuses shows what it adds to a limit on the wire.
     fn is_hidden(&self, gate: Gate) -> bool {
         let steps = || self.steps.iter().filter(|(step, ..)| step.gate == gate);
         let is_by_other = |through: &SendOutcome| through.gate().is_some_and(|other| other != gate);
         steps()
             .any(|(step, through, _)| step.size_bytes == step.limit_bytes && is_by_other(through))
-            && steps().all(|(_, through, direct)| {
+            && steps().all(|(step, through, direct)| {
                 through.refused_by() == RefusedBy::Sizegate
+                    && (step.codec == Codec::None || is_by_other(through))
                     && match direct.refused_by() {
                         RefusedBy::Nobody => true,
                         RefusedBy::Broker => is_by_other(through),

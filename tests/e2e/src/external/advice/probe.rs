@@ -230,6 +230,28 @@ fn a_gate_above_the_brokers_limit_is_hidden_if_lower_limits_refuse_all_of_its_st
 }
 
 #[test]
+fn a_gate_that_refuses_only_compressed_records_is_shown() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let topic = kafka.topic("events", 1, &[]).name;
+    let limits = "limits: {record_bytes: 1MiB}";
+    let sizegate = Sizegate::start(kafka, limits);
+    let ran = command::sizegate(
+        &[
+            "probe",
+            "--like",
+            &topic,
+            "--through",
+            &sizegate.bootstrap(),
+        ],
+        &(crate::external::claim::deployment::cluster(kafka) + limits),
+    );
+    let words = ["record  1,048,577", "zstd", "(gate record)"];
+    let is_row = |line: &str| words.iter().all(|word| line.contains(word));
+    assert!(ran.out.lines().any(is_row), "{ran:?}");
+    assert!(!ran.out.contains("hides"), "{ran:?}");
+}
+
+#[test]
 fn a_script_writes_to_a_live_topic_only_with_its_consent() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, RULES);
