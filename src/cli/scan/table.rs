@@ -50,6 +50,13 @@ pub(super) fn text(topic: &str, tally: &TopicTally) -> String {
         );
     }
     out.push_str(&sizes(tally));
+    if let Some(bytes) = tally.largest_offloaded_bytes() {
+        let bytes = counted(bytes, "byte");
+        line(
+            &mut out,
+            format_args!("  largest offloaded value: {bytes}; the sizes above count its ticket"),
+        );
+    }
     for (kind, title) in [
         (FindingKind::Refused, "would be refused"),
         (FindingKind::Observed, "over a limit, observed only"),

@@ -17,7 +17,7 @@ use sizegate_ticket::{Searcher, has_header_name};
 
 use super::sketch::Sketch;
 use super::tickets::largest_value_bytes;
-use crate::cli::suggest::{Histogram, MeasuredTopic, Unmeasured};
+use crate::cli::suggest::{Histogram, Largest, MeasuredTopic, Unmeasured};
 
 /// The maximum number of uncompressed bytes measured per batch.
 const MAX_DECODED_BYTES: u64 = 1 << 30;
@@ -371,6 +371,11 @@ impl TopicTally {
         })
     }
 
+    /// Returns the size of the largest value that a stored ticket stands for, if one was read.
+    pub(super) fn largest_offloaded_bytes(&self) -> Option<u64> {
+        self.offloaded_max_bytes.filter(|bytes| *bytes > 0)
+    }
+
     /// Returns the number of batches from which records would be diverted.
     pub(super) fn diverted_batches(&self) -> u64 {
         self.verdicts
@@ -389,6 +394,7 @@ impl TopicTally {
             Histogram {
                 at_most: at_most.collect(),
                 count: sketch.count() as f64,
+                largest: Largest::Exact(sketch.largest()),
             }
         };
         MeasuredTopic {
@@ -427,7 +433,8 @@ impl TopicTally {
             "control_batches": self.control_batches, "not_judged": self.unevaluated_batches,
             "not_measured": self.unmeasured_batches, "deleted_offsets": self.deleted_offsets,
             "verdicts": self.verdicts, "offloaded_records": self.offloaded_records,
-            "offloaded_bytes": self.offloaded_bytes, "sizes": sizes, "found": found,
+            "offloaded_bytes": self.offloaded_bytes, "largest_offloaded_bytes": self.largest_offloaded_bytes(),
+            "sizes": sizes, "found": found,
         })
     }
 }

@@ -71,6 +71,45 @@ pub(crate) struct Histogram {
     pub at_most: BTreeMap<u64, f64>,
     /// The total count (`le="+Inf"`).
     pub count: f64,
+    pub largest: Largest,
+}
+
+/// The largest size in a histogram.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Largest {
+    /// Only its bucket is known.
+    #[default]
+    Unknown,
+    Exact(u64),
+}
+
+impl Histogram {
+    /// Returns the lowest bound that covers `count` sizes.
+    pub(super) fn bound_for(&self, count: f64) -> Option<u64> {
+        let mut bounds = self.at_most.iter();
+        let (bytes, _) = bounds.find(|(_, at_most)| **at_most >= count)?;
+        Some(*bytes)
+    }
+
+    /// Returns the largest size, or else its bucket's bound, if there is one.
+    pub(super) fn largest_bytes(&self) -> Option<u64> {
+        match self.largest {
+            Largest::Exact(bytes) => Some(bytes),
+            Largest::Unknown if self.count > 0.0 => self.bound_for(self.count),
+            Largest::Unknown => None,
+        }
+    }
+
+    /// Returns whether a size is known to be above `bytes`.
+    pub(super) fn exceeds(&self, bytes: u64) -> bool {
+        match self.largest {
+            Largest::Exact(largest_bytes) => largest_bytes > bytes,
+            Largest::Unknown => {
+                let bucket = self.at_most.range(bytes..).next();
+                bucket.is_some_and(|(_, at_most)| *at_most < self.count)
+            }
+        }
+    }
 }
 
 /// The error for a line that cannot be parsed.
@@ -371,6 +410,7 @@ sizegate_record_bytes_bucket{pod="b",topic="t",le="+Inf"} 10"#;
         let expected = Histogram {
             at_most: [(1024, 20.0)].into(),
             count: 20.0,
+            ..Histogram::default()
         };
         assert_eq!(read(text).unwrap()["t"].record, expected);
     }

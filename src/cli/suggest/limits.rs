@@ -5,17 +5,20 @@
 //!
 //! The histograms may hold only a sample. Invariant: no limit is below the upper bound on the sizes that they miss.
 
+use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::vocabulary::BATCHING_BYTES;
 
 use super::exposition::{Histogram, MeasuredTopic};
 
 /// The broker's default `message.max.bytes`. It is a histogram bound, but not a power of two.
-pub(super) const BROKER_DEFAULT_BYTES: u64 = 1_048_588;
+pub(crate) const BROKER_DEFAULT_BYTES: u64 = 1_048_588;
 /// The lowest record limit to suggest: Java's default `batch.size`. Smaller records are batched with others, so a lower
 /// limit protects nothing.
 const MIN_RECORD_BYTES: u64 = 16_384;
 /// The highest limit to suggest. No request is larger (`listener.frame_bytes`).
 const MAX_LIMIT_BYTES: u64 = 64 << 20;
+/// The share of the sizes that a tight limit allows.
+const TIGHT_SHARE: f64 = 0.999;
 
 /// The proposals for one topic.
 #[derive(Debug, Clone, PartialEq)]
@@ -110,6 +113,34 @@ pub(super) struct Target {
 
 /// Proposes the limits for one topic.
 pub(super) fn suggest(measured: &MeasuredTopic, target: &Target) -> TopicLimits {
+    let mut limits = for_each_gate(measured, target);
+    if let Proposal::Limit(record) = &limits.record
+        && let Proposal::Limit(uncompressed) = &mut limits.uncompressed
+    {
+        uncompressed.bytes = above_record_limit(uncompressed.bytes, record.bytes);
+        uncompressed.refuses = refused(&measured.uncompressed, uncompressed.bytes);
+    }
+    limits
+}
+
+/// Returns whether an `uncompressed_bytes` refuses every record that a `record_bytes` would, which
+/// makes the latter redundant.
+pub(super) const fn hides_record_limit(uncompressed_bytes: u64, record_bytes: u64) -> bool {
+    uncompressed_bytes <= record_bytes.saturating_add(BATCH_HEADER_BYTES as u64)
+}
+
+/// Returns `uncompressed_bytes`, or the next power of two that does not hide `record_bytes`.
+pub(super) fn above_record_limit(uncompressed_bytes: u64, record_bytes: u64) -> u64 {
+    if !hides_record_limit(uncompressed_bytes, record_bytes) {
+        return uncompressed_bytes;
+    }
+    let batch_bytes = record_bytes.saturating_add(BATCH_HEADER_BYTES as u64);
+    let above = batch_bytes.saturating_add(1).checked_next_power_of_two();
+    above.unwrap_or(u64::MAX)
+}
+
+/// Proposes each limit without regard to the others.
+fn for_each_gate(measured: &MeasuredTopic, target: &Target) -> TopicLimits {
     let unmeasured = &measured.unmeasured;
     let propose =
         |histogram: &Histogram, bound: f64, floor: u64, inherits: bool| match propose_limit(
@@ -162,6 +193,9 @@ pub(super) fn suggest(measured: &MeasuredTopic, target: &Target) -> TopicLimits 
 pub(super) struct Needs {
     pub record: u64,
     pub uncompressed: u64,
+    /// The sizes to allow plus the margin, before they are rounded up to the two limits.
+    pub unrounded_record: u64,
+    pub unrounded_uncompressed: u64,
 }
 
 impl Needs {
@@ -171,7 +205,22 @@ impl Needs {
             min_measured: 1.0,
             ..*target
         };
-        let (limits, unmeasured) = (suggest(measured, &target), &measured.unmeasured);
+        let limits = for_each_gate(measured, &target);
+        let unmeasured = &measured.unmeasured;
+        let excluded = &measured.excluded;
+        let unrounded = |histogram: &Histogram, bound: f64, current_bytes: u64| {
+            let mut bytes = histogram.largest_bytes().unwrap_or(0);
+            if target.tight {
+                let tight_bytes = histogram.bound_for(histogram.count * TIGHT_SHARE);
+                bytes = tight_bytes.unwrap_or(bytes);
+            }
+            let bytes = with_share(bound.max(bytes as f64), target.margin);
+            if excluded.is_empty() {
+                bytes
+            } else {
+                bytes.max(current_bytes)
+            }
+        };
         let need = |proposal: Proposal, bound: f64, floor: u64| match proposal {
             Proposal::Limit(found) => Some(found.bytes),
             Proposal::TooFew { .. } if bound == 0.0 => Some(0),
@@ -185,6 +234,16 @@ impl Needs {
         (!unmeasured.is_offloaded).then_some(Self {
             record: need(limits.record, unmeasured.record, MIN_RECORD_BYTES)?,
             uncompressed: need(limits.uncompressed, unmeasured.uncompressed, BATCHING_BYTES)?,
+            unrounded_record: unrounded(
+                &measured.record,
+                unmeasured.record,
+                excluded.record_limit_bytes,
+            ),
+            unrounded_uncompressed: unrounded(
+                &measured.uncompressed,
+                unmeasured.uncompressed,
+                excluded.uncompressed_limit_bytes,
+            ),
         })
     }
 }
@@ -230,11 +289,12 @@ fn propose_limit(histogram: &Histogram, target: &Target, floor: u64, inherits: b
     if measured < target.min_measured.max(1.0) {
         return Proposal::TooFew { measured };
     }
-    let all_within = bound_for(histogram, measured);
+    let all_within = histogram.bound_for(measured);
     // Every topic already has the broker's default limit.
     let is_ordinary = inherits && all_within.is_some_and(|bytes| bytes <= BROKER_DEFAULT_BYTES);
     let generous = all_within.map(|bytes| with_margin(histogram, bytes, target.margin).max(floor));
-    let tight = bound_for(histogram, measured * 0.999)
+    let tight = histogram
+        .bound_for(measured * TIGHT_SHARE)
         .map(|bytes| with_margin(histogram, bytes, target.margin).max(floor));
     let chosen = if target.tight { tight } else { generous };
     let Some(bytes) = chosen.filter(|bytes| {
@@ -271,14 +331,6 @@ fn skip_broker_default(bytes: u64) -> u64 {
     } else {
         bytes
     }
-}
-
-/// Returns the lowest bound that covers `count` sizes.
-fn bound_for(histogram: &Histogram, count: f64) -> Option<u64> {
-    let mut bounds = histogram.at_most.iter();
-    bounds
-        .find(|(_, at_most)| **at_most >= count)
-        .map(|(bytes, _)| *bytes)
 }
 
 /// Returns the lowest bound at or above `bytes` plus the margin. Only the bucket of a size is known, so the
@@ -324,6 +376,7 @@ mod tests {
         Histogram {
             at_most: BOUNDS.iter().map(|bound| (*bound, count(*bound))).collect(),
             count: count(u64::MAX),
+            ..Histogram::default()
         }
     }
 
@@ -526,6 +579,21 @@ mod tests {
             suggest(&measured, &TARGET).record,
             withheld(WithheldReason::Offloaded)
         );
+    }
+
+    #[test]
+    fn the_uncompressed_limit_never_makes_the_record_limit_redundant() {
+        let measured = MeasuredTopic {
+            record: histogram(&[(300_012, 100)]),
+            uncompressed: histogram(&[(300_073, 100)]),
+            ..MeasuredTopic::default()
+        };
+        let limits = suggest(&measured, &TARGET);
+        let bytes = [limits.record, limits.uncompressed].map(|proposal| match proposal {
+            Proposal::Limit(found) => found.bytes,
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(bytes, [1 << 20, 2 << 20]);
     }
 
     #[test]

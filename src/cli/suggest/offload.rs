@@ -56,6 +56,7 @@ mod tests {
         Histogram {
             at_most: at_most.iter().copied().collect(),
             count,
+            ..Histogram::default()
         }
     }
 

@@ -9,28 +9,31 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 use sizegate_advice::findings::internal_topic_owner;
-use sizegate_config::{TopicPattern, size_text};
-use sizegate_protocol::text::{counted, first_chars};
+use sizegate_config::TopicPattern;
+use sizegate_protocol::text::first_chars;
 use sizegate_protocol::vocabulary::free_rule_names;
 
+use super::KnownCluster;
 use super::exposition::MeasuredTopic;
 use super::families::{Declared, Memberships};
+use super::floors::CurrentLimits;
 use super::limits::{Needs, Target};
+use super::pattern_rule::{LimitedTopic, PatternRule};
 use super::render::one_line;
 
 /// The length of a rule's name that leaves room for a number.
 const MAX_STEM_CHARS: usize = 90;
 
-/// The endings of the topics that Kafka Streams and error handlers create, and may not have written to yet.
-const IDLE_ENDINGS: [&str; 6] = ["-changelog", "-repartition", "-dlt", "-dlq", ".DLT", ".dlq"];
+/// The endings of the topics that Kafka Streams creates, and renumbers when a topology changes.
+const STREAMS_ENDINGS: [&str; 2] = ["-changelog", "-repartition"];
+
+/// The endings of the topics that error handlers create, and may not have written to yet.
+const DEAD_LETTER_ENDINGS: [&str; 4] = ["-dlt", "-dlq", ".DLT", ".dlq"];
 
 /// The topics among which the patterns are matched.
 pub(super) struct Surveyed<'a> {
     pub measured: &'a BTreeMap<String, MeasuredTopic>,
-    /// The names of all topics of the cluster, if they are known.
-    pub listed: Option<&'a [String]>,
-    /// Returns the batch limit that the broker applies to a topic, if it is known.
-    pub limit_of: &'a dyn Fn(&str) -> Option<u64>,
+    pub cluster: &'a KnownCluster<'a>,
     pub families: &'a Memberships,
     /// The topics that have a rule of their own, which is named after them.
     pub with_own_rule: BTreeSet<String>,
@@ -40,6 +43,7 @@ pub(super) struct Surveyed<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Exemption {
     Internal,
+    Streams,
     Member,
     Offloaded,
     Unbounded,
@@ -50,6 +54,7 @@ impl Exemption {
     const fn comment(self) -> &'static str {
         match self {
             Self::Internal => "Internal topics, whose producers cannot skip a refused record",
+            Self::Streams => "The internal topics that Kafka Streams may create later",
             Self::Member => {
                 "Retry and dead-letter topics without a main topic in their rule, or too small for its records (docs/families.md)"
             }
@@ -57,7 +62,7 @@ impl Exemption {
                 "Topics whose values are offloaded, so tickets were measured instead of what producers send"
             }
             Self::Unlisted => {
-                "Internal and dead-letter topics that the metrics omit, because they have had no traffic"
+                "Dead-letter topics that the metrics omit, because they have had no traffic"
             }
             Self::Unbounded => {
                 "Topics with sizes that were not measured, or that are too large for a useful limit"
@@ -75,8 +80,7 @@ pub(super) fn rules(
 ) -> String {
     let Surveyed {
         measured,
-        listed,
-        limit_of,
+        cluster,
         families,
         with_own_rule,
     } = surveyed;
@@ -84,37 +88,46 @@ pub(super) fn rules(
         measured
             .keys()
             .chain(families.members())
-            .chain(listed.unwrap_or_default()),
+            .chain(cluster.topics.unwrap_or_default()),
     );
     names.retain(|name| !with_own_rule.contains(*name));
-    let needs = |name: &str| match measured.get(name) {
-        _ if internal_topic_owner(name, false).is_some() => Err(Exemption::Internal),
-        _ if families.is_member(name) => Err(Exemption::Member),
-        Some(measured) if measured.unmeasured.is_offloaded => Err(Exemption::Offloaded),
-        Some(measured) => Needs::of(measured, target).ok_or(Exemption::Unbounded),
-        None => Ok(Needs::default()),
+    let needs = |name: &str, measured: &MeasuredTopic| {
+        if internal_topic_owner(name, false).is_some() {
+            Err(Exemption::Internal)
+        } else if families.is_member(name) {
+            Err(Exemption::Member)
+        } else if measured.unmeasured.is_offloaded {
+            Err(Exemption::Offloaded)
+        } else {
+            Needs::of(measured, target).ok_or(Exemption::Unbounded)
+        }
     };
-    let (mut exempt, mut limiting) = (BTreeMap::<_, BTreeSet<_>>::new(), String::new());
-    let (mut taken, mut declared) = (with_own_rule.clone(), Declared::default());
+    let idle = MeasuredTopic::default();
+    let mut exempt = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut limiting = String::new();
+    let mut taken = with_own_rule.clone();
+    let mut declared = Declared::default();
     for (pattern, matches) in narrower_first(patterns, &names) {
         let mut limited = Vec::new();
         for name in matches.into_iter().filter(|name| names.contains(name)) {
-            match needs(name) {
-                Ok(needs) => limited.push((name.as_str(), needs)),
+            let measured = measured.get(name).unwrap_or(&idle);
+            match needs(name, measured) {
+                Ok(needs) => limited.push(LimitedTopic {
+                    name,
+                    measured,
+                    needs,
+                    current: (cluster.current_limits)(name)
+                        .unwrap_or_else(|| CurrentLimits::of_metrics(&measured.excluded)),
+                }),
                 Err(reason) => _ = exempt.entry(reason).or_default().insert(name.clone()),
             }
         }
-        if let Some(rule) = limiting_rule(pattern, &limited, &mut taken) {
-            limiting += &rule;
-            let record_bytes = limited
-                .iter()
-                .map(|(_, needs)| needs.record)
-                .max()
-                .unwrap_or(0);
-            let (matcher, limited) = (
-                pattern.compile(),
-                BTreeSet::from_iter(limited.iter().map(|(name, _)| *name)),
-            );
+        if let Some(rule) = PatternRule::new(pattern, &limited) {
+            limiting += &rule.yaml(&free_name(&pattern.text(), &mut taken));
+            exempt_unseen(pattern, surveyed, &mut exempt);
+            let record_bytes = rule.record_bytes();
+            let matcher = pattern.compile();
+            let limited = BTreeSet::from_iter(limited.iter().map(|topic| topic.name));
             // A member inherits the rule that it shares with its main topic, and is then exempt from the limits.
             exempt
                 .entry(Exemption::Member)
@@ -126,7 +139,7 @@ pub(super) fn rules(
                     !(is_shared
                         && limited.contains(&**main)
                         && (families.enforced.contains(member)
-                            || declared.add(main, member, record_bytes, limit_of)))
+                            || declared.add(main, member, record_bytes, cluster.limit_of)))
                 });
             names.retain(|name| !matcher.matches(name));
         } else {
@@ -136,12 +149,6 @@ pub(super) fn rules(
                 "  # {}: no suggestion: {why}",
                 one_line(&pattern.text())
             );
-        }
-        if let (TopicPattern::Glob(glob), None) = (pattern, listed)
-            && glob.ends_with('*')
-        {
-            let globs = IDLE_ENDINGS.map(|ending| format!("{glob}{ending}"));
-            exempt.entry(Exemption::Unlisted).or_default().extend(globs);
         }
     }
     if !families.enforced.is_empty() && !limiting.is_empty() {
@@ -192,32 +199,26 @@ fn observing_rule(
     out
 }
 
-fn limiting_rule(
+/// Adds globs for the topics of a pattern that do not exist yet, or that the metrics omit.
+fn exempt_unseen(
     pattern: &TopicPattern,
-    topics: &[(&str, Needs)],
-    taken: &mut BTreeSet<String>,
-) -> Option<String> {
-    let text = pattern.text();
-    let entry = |key: &str, need: fn(&Needs) -> u64| {
-        // The first of several equal topics is named.
-        let (topic, needs) = topics.iter().rev().max_by_key(|(_, needs)| need(needs))?;
-        let bytes = Some(need(needs)).filter(|bytes| *bytes > 0)?;
-        Some(format!(
-            "      {key}: {}   # as for {}\n",
-            size_text(bytes),
-            one_line(topic)
-        ))
+    surveyed: &Surveyed<'_>,
+    exempt: &mut BTreeMap<Exemption, BTreeSet<String>>,
+) {
+    let TopicPattern::Glob(glob) = pattern else {
+        return;
     };
-    let record = entry("record_bytes", |needs| needs.record)?;
-    // A limit on the wire would apply to all of the team's topics, each of which has one at the broker.
-    Some(format!(
-        "  - name: {}\n    topics: [{}]   # {}, {} measured\n    limits:\n{record}{}      batch_bytes: inherit\n",
-        free_name(&text, taken),
-        Value::from(text.as_str()),
-        counted(topics.len() as u64, "topic"),
-        topics.iter().filter(|(_, needs)| needs.record > 0).count(),
-        entry("uncompressed_bytes", |needs| needs.uncompressed).unwrap_or_default(),
-    ))
+    if !glob.ends_with('*') {
+        return;
+    }
+    let mut add = |reason, endings: &[&str]| {
+        let globs = endings.iter().map(|ending| format!("{glob}{ending}"));
+        exempt.entry(reason).or_default().extend(globs);
+    };
+    add(Exemption::Streams, &STREAMS_ENDINGS);
+    if surveyed.cluster.topics.is_none() {
+        add(Exemption::Unlisted, &DEAD_LETTER_ENDINGS);
+    }
 }
 
 /// Derives a valid and unused rule name from the words of a text, and returns it in quotes.

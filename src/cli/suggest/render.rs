@@ -12,7 +12,7 @@ use sizegate_protocol::vocabulary::BATCHING_BYTES;
 use super::exposition::Excluded;
 use super::limits::{Proposal, TopicLimits, WithheldReason};
 use super::offload::Gain;
-use super::{Keep, SuggestArgs, TopicSuggestions};
+use super::{Keep, KnownCluster, SuggestArgs, TopicSuggestions};
 use crate::version;
 
 /// Writes a configuration with one rule per topic, comments on the topics that get none, and the rules for patterns.
@@ -22,7 +22,7 @@ pub(super) fn yaml(
     skipped: &[String],
     pattern_rules: &str,
     has_other: bool,
-    brokers: Option<&[HostPort]>,
+    cluster: &KnownCluster<'_>,
 ) -> String {
     let mut out = String::new();
     let passes = match args.keep {
@@ -51,7 +51,7 @@ pub(super) fn yaml(
             ),
         );
     }
-    if !pattern_rules.is_empty() {
+    if !pattern_rules.is_empty() && cluster.may_rewrite {
         line(
             &mut out,
             format_args!(
@@ -106,7 +106,10 @@ pub(super) fn yaml(
             ),
         );
     }
-    line(&mut out, format_args!("{}", cluster_section(brokers)));
+    line(
+        &mut out,
+        format_args!("{}", cluster_section(cluster.brokers)),
+    );
     line(&mut out, format_args!("mode: observe"));
     if ready.is_empty() && pattern_rules.is_empty() {
         line(&mut out, format_args!("rules: []"));
@@ -115,11 +118,15 @@ pub(super) fn yaml(
     line(&mut out, format_args!("rules:"));
     for (name, found) in ready {
         let TopicSuggestions { limits, gain, .. } = found;
+        let warning = found.has_large_batches.then(|| batch_warning(name));
         let name = Value::from(name.as_str());
         line(&mut out, format_args!("  - name: {name}"));
         line(&mut out, format_args!("    topics: [{name}]"));
         if let Some(excluded) = describe_excluded(&found.excluded) {
             line(&mut out, format_args!("    # {excluded}"));
+        }
+        if let Some(warning) = warning {
+            line(&mut out, format_args!("    # Warning: {warning}"));
         }
         line(&mut out, format_args!("    limits:"));
         entry(&mut out, args, "record_bytes", "record", &limits.record);
@@ -147,6 +154,16 @@ fn cluster_section(brokers: Option<&[HostPort]>) -> String {
     };
     let brokers: Value = brokers.iter().map(ToString::to_string).collect();
     format!("cluster: {{bootstrap_servers: {brokers}}}   # add your TLS and SASL settings, if any")
+}
+
+/// Describes the risk of a `record_bytes` that is below the size of a topic's batches.
+pub(super) fn batch_warning(topic: &str) -> String {
+    format!(
+        "{} has batches above the suggested record_bytes. If a Java producer up to 4.1 has a \
+         batch.size above that limit, an oversized record fails its whole batch \
+         (docs/reference/clients.md#known-problems).",
+        one_line(topic)
+    )
 }
 
 fn describe_excluded(excluded: &Excluded) -> Option<String> {
@@ -269,7 +286,7 @@ pub(super) fn to_json(
     found: &BTreeMap<String, TopicSuggestions>,
     skipped: &[String],
 ) -> Value {
-    let topics = found.iter().map(|(name, TopicSuggestions { limits, gain, excluded, mains })| {
+    let topics = found.iter().map(|(name, TopicSuggestions { limits, gain, excluded, mains, .. })| {
         let offload = gain.map(|gain| {
             json!({
                 "above": OFFLOAD_ABOVE_BYTES, "records": gain.records, "measured": gain.measured,

@@ -1,6 +1,7 @@
 //! Tests `scan` and `suggest` with patterns, and `check --cluster` for a policy of several teams.
 
 mod companies;
+mod floors;
 
 use serde_json::{Value, json};
 use sizegate_test_support::command::{self, CommandOutput};
@@ -64,13 +65,17 @@ fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
         command::sizegate_without_config(&["suggest", "--from", &from, "--topic", pattern])
     };
     for pattern in [&glob, &regex] {
+        let mut exempt = vec![changelog.name.clone()];
+        if *pattern == glob {
+            exempt.extend(["-changelog", "-repartition"].map(|ending| format!("{glob}{ending}")));
+        }
         for output in [run(kafka, &["scan", pattern], ""), suggest(pattern)] {
             assert_eq!(output.code, 0, "{output:?}");
             let rules = rules(&output.out);
             assert_eq!(rules.as_array().unwrap().len(), 2, "{rules}");
             assert_eq!(
                 (&rules[0]["action"], &rules[0]["topics"]),
-                (&json!("observe"), &json!([changelog.name]))
+                (&json!("observe"), &json!(exempt))
             );
             let family = format!(
                 "{{main: {:?}, dead_letter: [{:?}]}}",
@@ -82,13 +87,13 @@ fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
             );
             assert_eq!(
                 (&rules[1]["topics"], &rules[1]["limits"]["record_bytes"]),
-                (&json!([pattern]), &json!("512KiB")),
+                (&json!([pattern]), &json!("950KiB")),
                 "{output:?}"
             );
             let enforcing =
                 Sizegate::start(kafka, &output.out[output.out.find("\nrules:").unwrap()..]);
             assert_eq!(traffic(&enforcing.bootstrap()), [0; 3]);
-            assert_eq!(send(&enforcing.bootstrap(), &busy, &[600_000]), 10);
+            assert_eq!(send(&enforcing.bootstrap(), &busy, &[975_000]), 10);
         }
     }
     let unmatched = format!("{prefix}none*");
@@ -210,6 +215,30 @@ fn a_ticket_counts_with_its_values_size() {
             (scanned.code, row),
             (code, format!("{} at least 5,000,000 {verdict}", topic.name))
         );
+    }
+    let named = run(kafka, &["scan", &topic.name], "");
+    let line = "largest offloaded value: 5,000,000 bytes";
+    assert!(named.out.contains(line), "{named:?}");
+    let json = run(kafka, &["scan", &topic.name, "--output", "json"], "").json();
+    assert_eq!(json["topics"][0]["largest_offloaded_bytes"], 5_000_000);
+}
+
+#[test]
+fn check_warns_of_values_beyond_librdkafkas_limit_only_if_a_rule_offloads_them() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let folder = crate::external::claim::offload::Folder::new();
+    for (maximum, expected) in [
+        ("100000000", None),
+        ("100000001", Some("offload.max_bytes admits")),
+        ("none", Some("listener.frame_bytes admits")),
+    ] {
+        let yaml = folder.yaml(&format!(", max_bytes: {maximum}"));
+        let yaml = yaml.replace("['*']", "[absent]");
+        let json = run(kafka, &["check", "--cluster", "--output", "json"], &yaml).json();
+        let advice = json["advice"].as_array().unwrap().iter();
+        let mut advice = advice.map(|text| text.as_str().unwrap());
+        let warning = advice.find_map(|text| text.split_once(" offloaded values of up to"));
+        assert_eq!(warning.map(|(start, _)| start), expected, "{json}");
     }
 }
 

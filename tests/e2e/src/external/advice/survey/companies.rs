@@ -2,12 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::random::Random;
-use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, Topic};
+use sizegate_test_support::{
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
+};
 
 use super::{rules, run, send};
 use crate::external::claim::offload::Folder;
 
+const TEAMS: [&str; 4] = ["ml", "shop", "pay", "misc"];
+/// The largest value that the teams send after the survey.
+const MAX_VALUE_BYTES: usize = 900 << 10;
 const RAISED: &[(&str, &str)] = &[("max.message.bytes", "9000000")];
 /// The topics whose producers cannot skip a record, and which have none when they are surveyed.
 const UNLIMITED: [&str; 4] = [
@@ -47,7 +53,9 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
     );
     let create = |name: String, configs| kafka.create_topic(&name, 1, 1, configs);
     let (mut traffic, mut unlimited): (Vec<(Topic, usize)>, _) = (Vec::new(), Vec::new());
-    for team in ["ml", "shop", "pay", "misc"] {
+    let mut idle = Vec::new();
+    for team in TEAMS {
+        idle.push(create(format!("{team}.monthly"), &[]));
         for number in 0..4 {
             let bytes = random.choose(&[300, 20_000, 150_000]);
             traffic.push((create(format!("{team}.t{number}"), &[]), bytes));
@@ -78,6 +86,7 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
     }
     let before = findings(kafka, &kept);
 
+    let mut surveys = Vec::new();
     for patterns in [
         &["*", "ml.*", "ml.blo?", "shop.*", "pay.*"][..],
         &["ml.*", "pay.*", "*.t1", "*"],
@@ -131,5 +140,70 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
             );
         }
         assert_eq!(folder.objects().len(), objects + 1);
+        surveys.push((enforced, suggested));
     }
+
+    // No survey has seen these topics, or any traffic of the idle ones.
+    let mut later = idle;
+    for team in TEAMS {
+        let names = [
+            "new",
+            "t0.failed",
+            "t1-dead",
+            "app-STORE-0000000007-changelog",
+        ];
+        later.extend(names.map(|name| create(format!("{team}.{name}"), &[])));
+    }
+    later.extend(unlimited);
+    for (enforced, suggested) in &surveys {
+        let enforcing = Sizegate::start(kafka, enforced);
+        let mut connection = Connection::open(enforcing.bootstrap());
+        let mut produce = |topic: &Topic, records| {
+            let response = connection.produce(9, -1, &[Part::new(topic, records)]);
+            response.into_iter().next().unwrap()
+        };
+        for topic in &later {
+            for records in default_batches(random) {
+                let response = produce(topic, records);
+                assert_eq!(response.code, 0, "seed {seed}: {response:?}\n{enforced}");
+            }
+        }
+        let rules = suggested.as_array().unwrap().iter();
+        for rule in rules.filter(|rule| rule["action"] == "reject") {
+            let pattern = rule["topics"][0].as_str().unwrap();
+            let name = match pattern.strip_suffix('*') {
+                Some("") => "misc.new".to_owned(),
+                Some(prefix) => format!("{prefix}new"),
+                None => continue,
+            };
+            let topic = later.iter().find(|topic| topic.name == name).unwrap();
+            let limit_bytes = size_bytes(rule["limits"]["record_bytes"].as_str().unwrap());
+            let records = batch([Record::filled(limit_bytes)]).codec(Codec::Zstd);
+            let response = produce(topic, records.build());
+            let refusal = format!("limit_bytes={limit_bytes} source=rule");
+            assert!(format!("{response:?}").contains(&refusal), "{response:?}");
+        }
+    }
+}
+
+/// Returns batches that clients send with their default limits: the largest record, a dead letter
+/// with a stack trace, and a full batch of small records that compress well.
+fn default_batches(random: &mut Random) -> [bytes::Bytes; 3] {
+    let codec = random.choose(&[Codec::None, Codec::Lz4, Codec::Zstd]);
+    let dead_letter = Record::filled(random.between(1, MAX_VALUE_BYTES))
+        .header("kafka_dlt-exception-stacktrace", vec![b'a'; 32_000]);
+    let small = (0..random.between(1_000, 4_000)).map(|_| Record::filled(1_000));
+    [
+        batch([Record::filled(MAX_VALUE_BYTES)])
+            .codec(codec)
+            .build(),
+        batch([dead_letter]).build(),
+        batch(small).codec(Codec::Zstd).build(),
+    ]
+}
+
+fn size_bytes(text: &str) -> usize {
+    let (number, unit) = text.split_at(text.len() - "KiB".len());
+    let shift = if unit == "MiB" { 20 } else { 10 };
+    number.parse::<usize>().unwrap() << shift
 }
