@@ -3,7 +3,7 @@
 //! Invariant: unknown metrics are ignored; series that differ only in other labels (replicas: `instance`, `pod`) are
 //! combined, in the buckets that all of them have.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::first_chars;
@@ -110,6 +110,13 @@ impl Histogram {
             }
         }
     }
+}
+
+/// A family member and one of its main topics.
+pub(super) struct FamilyLink {
+    pub member: String,
+    pub main: String,
+    pub is_declared: bool,
 }
 
 /// The error for a line that cannot be parsed.
@@ -254,13 +261,18 @@ pub(super) fn has_skipped_measurements(text: &str) -> bool {
 }
 
 /// Lists each family member with its main topic.
-pub(super) fn family_pairs(text: &str) -> impl Iterator<Item = (String, String)> {
-    let lines = text
-        .lines()
-        .filter(|line| line.starts_with("sizegate_family_aligned{"));
-    lines
-        .filter_map(|line| sample_by(line, "member", "main"))
-        .map(|sample| (sample.topic, sample.label))
+pub(super) fn family_links(text: &str) -> Vec<FamilyLink> {
+    let samples = |start: &'static str| {
+        let lines = text.lines().filter(move |line| line.starts_with(start));
+        lines.filter_map(|line| sample_by(line, "member", "main"))
+    };
+    let detected = BTreeSet::from_iter(samples("sizegate_family_detected{").map(|it| it.topic));
+    let links = samples("sizegate_family_aligned{").map(|sample| FamilyLink {
+        is_declared: !detected.contains(&sample.topic),
+        member: sample.topic,
+        main: sample.label,
+    });
+    links.collect()
 }
 
 impl MeasuredTopic {
@@ -393,7 +405,8 @@ go_goroutines 12
             topics["orders"].record,
             Histogram {
                 at_most: [(256, 8.0)].into(),
-                count: 9.0
+                count: 9.0,
+                ..Histogram::default()
             }
         );
         assert_eq!(topics["a\"}\\ \n"].batch.at_most, [(1_048_576, 1.0)].into());

@@ -3,46 +3,56 @@
 //! A member's own rule would refuse the dead letter of a record that its main topic already holds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::json;
-use sizegate_config::HEADROOM_BYTES;
-use sizegate_config::families::{Families, MemberKind, infer_family};
+use sizegate_config::families::{
+    Families, MemberKind, MemberName, Membership, infer_family, is_named_like_member,
+};
+use sizegate_config::{FamiliesConfig, HEADROOM_BYTES};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES};
 use sizegate_protocol::vocabulary::DEFAULT_MAX_REQUEST_SIZE;
 
-use super::exposition::{Histogram, MeasuredTopic};
+use super::exposition::{FamilyLink, Histogram, MeasuredTopic};
 use super::limits::{BROKER_DEFAULT_BYTES, Proposal, TopicLimits, WithheldReason};
 
 /// The main topics of each family member.
+#[derive(Default)]
 pub(crate) struct Memberships {
     mains: BTreeMap<String, BTreeSet<String>>,
+    /// The members that the configuration is known to declare.
+    declared: BTreeSet<String>,
+    /// The main topics that are only named like members.
+    misnamed: BTreeSet<String>,
     /// The members that the configuration is known to declare in an enforcing family.
     pub(super) enforced: BTreeSet<String>,
 }
 
 impl Memberships {
-    /// Collects pairs of a member and a main topic.
-    pub(super) fn new(pairs: impl Iterator<Item = (String, String)>) -> Self {
-        let mut mains: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for (member, main) in pairs {
-            mains.entry(member).or_default().insert(main);
+    pub(super) fn new(links: impl IntoIterator<Item = FamilyLink>) -> Self {
+        let mut all = Self::default();
+        for link in links {
+            if link.is_declared {
+                all.declared.insert(link.member.clone());
+            }
+            all.mains.entry(link.member).or_default().insert(link.main);
         }
-        Self {
-            mains,
-            enforced: BTreeSet::new(),
-        }
+        all
     }
 
     /// Collects the declared and detected families of a cluster.
     pub(crate) fn of(families: &Families) -> Self {
-        let pairs = families.all().iter().flat_map(|family| {
-            let members = family.members.iter();
-            members.map(|member| (member.topic.to_string(), family.main.to_string()))
+        let links = families.all().iter().flat_map(|family| {
+            family.members.iter().map(|member| FamilyLink {
+                member: member.topic.to_string(),
+                main: family.main.to_string(),
+                is_declared: member.membership == Membership::Configured,
+            })
         });
         let enforced = families.all().iter().flat_map(|family| family.enforced());
         Self {
             enforced: enforced.map(|member| member.topic.to_string()).collect(),
-            ..Self::new(pairs)
+            ..Self::new(links)
         }
     }
 
@@ -55,6 +65,37 @@ impl Memberships {
                     .or_insert_with(|| [implied.main].into());
             }
         }
+        self.separate_misnamed_mains(topics);
+    }
+
+    /// Gives a topic such as `tasks-errors` its own family if it has a member of its own. As a
+    /// member of `tasks`, it would be exempt from its limits.
+    fn separate_misnamed_mains(&mut self, topics: &BTreeMap<String, MeasuredTopic>) {
+        let names = topics.keys().chain(self.mains.keys());
+        let names = names.chain(self.mains.values().flatten());
+        let names = BTreeSet::from_iter(names.map(|name| Arc::<str>::from(name.as_str())));
+        let by_name = FamiliesConfig {
+            detect: true,
+            headroom_bytes: HEADROOM_BYTES,
+            members: Vec::new(),
+        };
+        let detected = by_name.among(&names);
+        let mut misnamed = BTreeSet::from_iter(names.iter().map(ToString::to_string));
+        misnamed
+            .retain(|name| detected.is_main_by_its_members(name) && !self.declared.contains(name));
+        self.mains.retain(|member, _| !misnamed.contains(member));
+        for (member, mains) in &mut self.mains {
+            if !self.declared.contains(member)
+                && let Some(name) = MemberName::parse(member)
+                && let Some(main) = name
+                    .possible_mains()
+                    .iter()
+                    .find(|it| misnamed.contains(*it))
+            {
+                *mains = [main.clone()].into();
+            }
+        }
+        self.misnamed = misnamed;
     }
 
     /// Returns all members, including those without traffic.
@@ -64,7 +105,8 @@ impl Memberships {
 
     /// Returns whether a topic receives failed records. A dead-letter topic may serve a connector, and have no main topic.
     pub(super) fn is_member(&self, topic: &str) -> bool {
-        self.mains.contains_key(topic) || infer_family(topic, &|_| true).is_some()
+        self.mains.contains_key(topic)
+            || is_named_like_member(topic) && !self.misnamed.contains(topic)
     }
 
     pub(super) fn mains_of(&self, topic: &str) -> impl Iterator<Item = &String> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sizegate_config::families::{TopicIndex, infer_family};
+use sizegate_config::families::{TopicIndex, is_named_like_member};
 use sizegate_config::{BatchLimit, Config, Limits, MAIN, Rule, TopicPattern};
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::vocabulary::{Action, BATCHING_BYTES, Gate, LIMITS};
@@ -99,7 +99,7 @@ fn is_precaution(rule: &Rule, pattern: &TopicPattern) -> bool {
         return false;
     };
     rule.action == Action::Observe
-        && (internal_topic_owner(glob, false).is_some() || infer_family(glob, &|_| true).is_some())
+        && (internal_topic_owner(glob, false).is_some() || is_named_like_member(glob))
 }
 
 fn small_limits(

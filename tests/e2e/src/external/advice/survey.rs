@@ -4,6 +4,7 @@ mod companies;
 mod floors;
 
 use serde_json::{Value, json};
+use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::command::{self, CommandOutput};
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
@@ -107,6 +108,49 @@ fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
         );
     }
     assert_eq!(run(kafka, &["scan", "/(/"], "").code, 64);
+}
+
+#[test]
+fn a_topic_that_ends_in_errors_is_a_main_topic_if_it_has_a_member_and_is_not_declared() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let suffixes = [
+        "tasks",
+        "tasks-errors",
+        "tasks-errors-dlq",
+        "jobs",
+        "jobs-errors",
+    ];
+    let (prefix, [tasks, errors, dlq, jobs, member]) = team(kafka, suffixes);
+    let sizegate = Sizegate::start(kafka, "inspection: {decode: always}");
+    for topic in [&tasks, &errors, &dlq, &jobs, &member] {
+        assert_eq!(send(&sizegate.bootstrap(), topic, &[100]), 0);
+    }
+    let glob = format!("{prefix}*");
+    let from = format!("http://{}", sizegate.admin());
+    let suggested =
+        command::sizegate_without_config(&["suggest", "--from", &from, "--topic", &glob]);
+    let family = |main: &Topic, member: &Topic| {
+        format!(
+            "{{main: {:?}, dead_letter: [{:?}]}}",
+            main.name, member.name
+        )
+    };
+    for output in [run(kafka, &["scan", &glob], "").out, suggested.out] {
+        assert_eq!(output.matches("{main: ").count(), 2, "{output}");
+        assert!(output.contains(&family(&errors, &dlq)), "{output}");
+        assert!(output.contains(&family(&jobs, &member)), "{output}");
+        let enforcing = Sizegate::start(kafka, &output[output.find("\nrules:").unwrap()..]);
+        let records = batch([Record::filled(2_000_000)]).codec(Codec::Zstd);
+        let parts = [Part::new(&errors, records.build())];
+        let refused = Connection::open(enforcing.bootstrap()).produce(9, -1, &parts);
+        assert!(
+            format!("{refused:?}").contains("source=rule"),
+            "{refused:?}"
+        );
+    }
+    let declared = format!("families: {{members: [{}]}}", family(&tasks, &errors));
+    let output = run(kafka, &["scan", &glob], &declared).out;
+    assert!(!output.contains(&family(&errors, &dlq)), "{output}");
 }
 
 #[test]
