@@ -58,7 +58,8 @@ fn send_traffic(sizegate: &Sizegate, [main, retry, dead_letter]: &[Topic; 3]) {
 
 #[test]
 fn the_observed_traffic_passes_in_full_after_enforcing() {
-    for source in ["sizegate suggest", "sizegate scan"] {
+    // The guide scans a pattern, which gets 950 KiB.
+    for (source, oversized_bytes) in [("sizegate suggest", 300_000), ("sizegate scan", 975_000)] {
         // Use a dedicated cluster, because `check` reports on all topics.
         let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
         let main = kafka.create_topic("orders", 1, 1, &[]);
@@ -104,7 +105,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             connection.produce(9, -1, &[Part::new(topic, batch([record]).build())])[0].code
         };
         eventually(Duration::from_secs(60), "the rules are enforced", || {
-            (code(&main, Record::filled(300_000)) == 10).then_some(())
+            (code(&main, Record::filled(oversized_bytes)) == 10).then_some(())
         });
         send_traffic(&sizegate, &topics);
         // The observed traffic had no retry of the largest record. The members must still accept that record with a
