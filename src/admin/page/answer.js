@@ -33,6 +33,7 @@ import { number, sentence } from "./words.js";
  * @typedef {object} Diagnosis
  * @property {string} verdict
  * @property {string | null} refused_by
+ * @property {string} [producer_remedy]
  * @property {string} [safest]
  * @property {{ by: string, text: string, change: Change | null }[]} causes
  * @property {string[]} missing
@@ -67,7 +68,8 @@ const pasted = ({ text, paste }) => [el("p", {}, prose(text)), paste ? [el("pre"
  * @param {Diagnosis} diagnosis
  * @returns {unknown[]}
  */
-export function diagnosed({ verdict, refused_by: party, safest, causes, missing, mistakes = [], question, answer, answer_error: error }) {
+export function diagnosed(diagnosis) {
+  const { verdict, refused_by: party, safest, causes, missing, mistakes = [], question, answer, answer_error: error } = diagnosis;
   const { topic } = question;
   const isOpen = !party && causes.some((cause) => cause.by === "sizegate");
   // The answer has its own changes, but it assumes a producer's default limit if the message does not give the real one.
@@ -75,6 +77,7 @@ export function diagnosed({ verdict, refused_by: party, safest, causes, missing,
   return [
     el("div", { class: "outcome over" },
       el("p", {}, prose(verdict)),
+      diagnosis.producer_remedy ? el("p", {}, prose(diagnosis.producer_remedy)) : null,
       isOpen ? el("p", {}, link(address("refusals", { topic }), {}, `View the recent refusals${topic ? ` of ${topic}` : ""}`)) : null,
       safest && !answer ? el("p", {}, prose(safest)) : null,
       causes.length > 1 ? el("p", {}, el("strong", {}, "Possible causes:")) : null,

@@ -63,8 +63,10 @@ pub const NOT_RECOGNISED: &str =
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Diagnosis {
     /// A sentence or two on who refused the record. For an ambiguous message, it says how to tell the causes apart.
-    /// If a producer's setting makes it lose other records too, it says what to change.
     pub verdict: String,
+    /// The change in the producer that keeps its other records, if the refusal has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer_remedy: Option<String>,
     /// The party; `None` if the message is ambiguous or reports no refusal.
     pub refused_by: Option<By>,
     /// The advice to divert instead of making the changes, if that is safer.
@@ -157,16 +159,12 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     .into_iter()
     .any(|fact| found.says(fact));
     let given_library = given.client.as_deref().and_then(reader::library_behind);
-    let mut verdict = verdict(&found, party);
-    // Every form of the answer starts with the verdict, while a complete one replaces the causes.
-    if let Some(remedy) = other_records::remedy(&found, &question) {
-        verdict = format!("{verdict} {remedy}");
-    }
     Some(Diagnosis {
         // A record that the producer refuses never reaches sizegate.
         safest: safest(&found, &question).filter(|_| party != Some(By::Client)),
         libraries: given_library.map_or_else(|| found.libraries.clone(), |library| vec![library]),
-        verdict,
+        verdict: verdict(&found, party),
+        producer_remedy: other_records::remedy(&found, &question),
         refused_by: party.filter(|_| is_refused),
         needs_plan: found.needs_plan() && causes.iter().all(|cause| cause.change.is_none()),
         causes,
@@ -298,9 +296,14 @@ impl Diagnosis {
         )
     }
 
-    /// Renders only the verdict, to precede a complete answer.
+    /// Renders the verdict and the producer's remedy, which a complete answer does not repeat.
     pub fn headline(&self) -> String {
-        paragraph("", &self.verdict)
+        let mut text = paragraph("", &self.verdict);
+        if let Some(remedy) = &self.producer_remedy {
+            text.push('\n');
+            text.push_str(&paragraph("", remedy));
+        }
+        text
     }
 
     /// Renders the verdict, the causes and their changes within 80 columns.

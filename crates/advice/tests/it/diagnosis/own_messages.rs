@@ -320,8 +320,9 @@ fn a_refusals_remedy_for_the_other_records_is_kept() {
         let builder = || of_records(&[1_300_000, 200]).client(Some(library), None);
         let text = builder().notes([note]).build().text;
         assert_says(&text, words);
-        // The complete answer shows only the verdict.
-        assert!(diagnosed(&text).verdict.contains(words), "{text}");
-        assert!(!diagnosed(&builder().build().text).verdict.contains(words));
+        // A complete answer follows the headline.
+        let headline = diagnosed(&text).headline().replace('\n', " ");
+        assert!(headline.contains(words), "{headline}");
+        assert_eq!(diagnosed(&builder().build().text).producer_remedy, None);
     }
 }
