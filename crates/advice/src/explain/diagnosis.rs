@@ -7,6 +7,7 @@
 
 mod causes;
 mod follow_up;
+mod other_records;
 mod question;
 mod reader;
 mod table;
@@ -63,6 +64,9 @@ pub const NOT_RECOGNISED: &str =
 pub struct Diagnosis {
     /// A sentence or two on who refused the record. For an ambiguous message, it says how to tell the causes apart.
     pub verdict: String,
+    /// The change in the producer that keeps its other records, if the refusal has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer_remedy: Option<String>,
     /// The party; `None` if the message is ambiguous or reports no refusal.
     pub refused_by: Option<By>,
     /// The advice to divert instead of making the changes, if that is safer.
@@ -160,6 +164,7 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         safest: safest(&found, &question).filter(|_| party != Some(By::Client)),
         libraries: given_library.map_or_else(|| found.libraries.clone(), |library| vec![library]),
         verdict: verdict(&found, party),
+        producer_remedy: other_records::remedy(&found, &question),
         refused_by: party.filter(|_| is_refused),
         needs_plan: found.needs_plan() && causes.iter().all(|cause| cause.change.is_none()),
         causes,
@@ -291,9 +296,14 @@ impl Diagnosis {
         )
     }
 
-    /// Renders only the verdict, to precede a complete answer.
+    /// Renders the verdict and the producer's remedy, which a complete answer does not repeat.
     pub fn headline(&self) -> String {
-        paragraph("", &self.verdict)
+        let mut text = paragraph("", &self.verdict);
+        if let Some(remedy) = &self.producer_remedy {
+            text.push('\n');
+            text.push_str(&paragraph("", remedy));
+        }
+        text
     }
 
     /// Renders the verdict, the causes and their changes within 80 columns.
