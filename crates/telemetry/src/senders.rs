@@ -59,7 +59,7 @@ impl Sender {
     }
 }
 
-/// The senders of one topic, largest first.
+/// The senders of one topic, largest first, and newest first among those of one size.
 #[derive(Debug, Default)]
 pub(crate) struct Senders(Mutex<Vec<Sender>>);
 
@@ -79,7 +79,7 @@ impl Senders {
             Some(known) => *known = sender,
             None => senders.push(sender),
         }
-        senders.sort_by_key(|known| Reverse(known.size_bytes));
+        senders.sort_by_key(|known| Reverse((known.size_bytes, known.at)));
         if senders.len() > MAX_SENDERS {
             let applications = Vec::from_iter(senders.iter().map(Sender::application));
             let mut places = applications.iter().enumerate();
@@ -161,6 +161,21 @@ mod tests {
                 [second, first, "new", "x", "y"]
             };
             assert_eq!(ids(&senders, START), expected);
+        }
+    }
+
+    #[test]
+    fn the_newer_of_two_senders_of_one_size_stays() {
+        for stem in ["job-", "job"] {
+            let senders = Senders::default();
+            for n in 0..7 {
+                senders.add(Sender {
+                    at: START + Duration::from_secs(n),
+                    ..sender(&format!("{stem}{n}"), 9)
+                });
+            }
+            let newest = [6, 5, 4, 3, 2].map(|n| format!("{stem}{n}"));
+            assert_eq!(ids(&senders, START), newest);
         }
     }
 
