@@ -123,12 +123,22 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a non-zero size on the command line, in the syntax of the configuration file. Returns bytes.
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    argument::<Size<1>>(&ungrouped(text)).map(|size| size.0)
+    argument::<Size<1>>(&plain_size(text)).map(|size| size.0)
 }
 
 /// Like [`parse_size`], but also accepts 0.
 pub fn parse_size_or_zero(text: &str) -> Result<u64, String> {
-    argument::<Size<0>>(&ungrouped(text)).map(|size| size.0)
+    argument::<Size<0>>(&plain_size(text)).map(|size| size.0)
+}
+
+/// Reduces a byte count as sizegate's messages write it, such as `200,000 bytes`, to its digits.
+fn plain_size(text: &str) -> String {
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit = text.strip_prefix(number).unwrap_or_default();
+    match unit.to_ascii_lowercase().as_str() {
+        "" | "b" | "byte" | "bytes" => ungrouped(number.trim_end()),
+        _ => text.to_owned(),
+    }
 }
 
 /// Parses the value of a command-line flag.
