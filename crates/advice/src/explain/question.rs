@@ -267,6 +267,19 @@ impl Question {
         Ok(())
     }
 
+    /// Returns the question about the same topic and producer, without its record.
+    pub(super) fn without_sizes(&self) -> Self {
+        Self {
+            value_bytes: None,
+            key_bytes: None,
+            headers_bytes: None,
+            headers: None,
+            compressed_bytes: None,
+            records: None,
+            ..self.clone()
+        }
+    }
+
     /// Returns whether the question gives any sizes.
     pub fn has_sizes(&self) -> bool {
         self.value_bytes.is_some()

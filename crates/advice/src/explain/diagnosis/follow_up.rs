@@ -60,21 +60,13 @@ impl Diagnosis {
         if passes != Some(true) || !given.has_sizes() || self.refused_by == Some(By::Client) {
             return Ok(Some(answer));
         }
-        let without_sizes = Question {
-            value_bytes: None,
-            key_bytes: None,
-            headers_bytes: None,
-            headers: None,
-            compressed_bytes: None,
-            records: None,
-            ..given.clone()
-        };
-        let Some(own) = diagnose(&without_sizes)?.filter(|own| own.is_answerable) else {
+        let Some(own) = diagnose(&given.without_sizes())?.filter(|own| own.is_answerable) else {
             return Ok(Some(ask(self, Some(SizeBasis::Alone))?.0));
         };
         match ask(&own, Some(SizeBasis::RefusedBatch))? {
             (refused, Some(false)) if own.refused_by != Some(By::Client) => {
-                *self = own;
+                let mistakes = std::mem::take(&mut self.mistakes);
+                *self = Self { mistakes, ..own };
                 Ok(Some(refused))
             }
             _ => Ok(Some(answer)),

@@ -2,6 +2,7 @@
 //!
 //! Each party reports the size that it measures, so the record's value is the one that has this size by that measure.
 
+use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Field, Gate, Note};
 
 use super::Mistake;
@@ -108,7 +109,41 @@ pub(super) fn contradictions(found: &Found, given: &Question, question: &Questio
                 "The message comes from {stated}, but this answer is for {given_client}."
             ),
         });
-    names.chain(library).collect()
+    names
+        .chain(library)
+        .chain(other_size(found, given))
+        .collect()
+}
+
+/// Returns the mistake of giving sizes that the message's only record cannot have. A small record
+/// also fails with its batch, so a message about several records contradicts no size.
+fn other_size(found: &Found, given: &Question) -> Option<Mistake> {
+    let is_of_one = found.number(Field::Records) == Some(1)
+        || matches!(found.suspects, [Suspect::Producer | Suspect::Buffer]);
+    let stated = derive(found, &given.without_sizes());
+    if !is_of_one || given.value_bytes.is_none() || stated.value_bytes.is_none() {
+        return None;
+    }
+    let stated_bytes = EstimatedRecord::of(&stated).record_bytes;
+    let given_bytes = EstimatedRecord::of(given).record_bytes;
+    // Users round sizes, and leave out keys and headers.
+    let is_close = given_bytes.abs_diff(stated_bytes) <= stated_bytes / 10;
+    if is_close || found.is_inexact() && given_bytes > stated_bytes {
+        return None;
+    }
+    let about = if found.is_inexact() {
+        "at least"
+    } else {
+        "about"
+    };
+    Some(Mistake {
+        field: "value_bytes",
+        text: format!(
+            "The message is about a record of {about} {} bytes, but the given sizes make one of {}.",
+            grouped(stated_bytes),
+            grouped(given_bytes)
+        ),
+    })
 }
 
 /// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message

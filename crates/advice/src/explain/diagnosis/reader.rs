@@ -277,6 +277,15 @@ impl Found {
             .map_or(libraries, |library| vec![library]);
     }
 
+    /// Adds the facts in the first sentence of a refusal.
+    fn add_first_sentence(&mut self, message: &[u8]) {
+        for (regex, means) in COMPILED.iter() {
+            if matches!(means, Means::Sentence) {
+                self.add(regex, regex.captures(message).as_ref());
+            }
+        }
+    }
+
     /// Adds the facts of a match. The first value of each counts.
     fn add(&mut self, regex: &Regex, groups: Option<&Captures<'_>>) {
         for name in regex.capture_names().flatten() {
@@ -331,6 +340,9 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
                 {
                     found.add(regex, regex.captures_at(message, fields.start()).as_ref());
                 }
+            }
+            if found.is_cut() && found.stated_bytes().is_none() && !found.says(Fact::Forwarded) {
+                found.add_first_sentence(message);
             }
         }
         Some((sentence.start(), found))

@@ -48,15 +48,18 @@ pub(super) enum Means {
     /// An error's own sentence: everything that can produce it, and the libraries that use these words if not all do.
     /// The first matching row decides, and one without suspects is not a size error.
     Error(&'static [Suspect], &'static [Library]),
-    /// A fact that only the log line of a refusal has. The sentences of a refusal are never read, so they may be reworded.
+    /// A fact that only the log line of a refusal has.
     Logged,
+    /// A fact in the first sentence of a refusal. It counts only if the fields are cut off, so a
+    /// reworded sentence changes no answer for a whole message.
+    Sentence,
     /// The topic of a failed send, anywhere in the text.
     Context,
     /// A sign of this client, anywhere in the text. It counts only if the client can write the error's sentence.
     Client(&'static str),
 }
 
-use Means::{Client, Context, Error, Logged};
+use Means::{Client, Context, Error, Logged, Sentence};
 
 const fn ours(setting: &'static str, text: &'static str) -> Suspect {
     Fixed(By::Sizegate, setting, text)
@@ -178,6 +181,11 @@ pub(super) const TABLE: &[(&str, Means)] = &[
              that line. Otherwise, check that the topic exists and that the client may write to it.")], &[]),
     ),
     (r"socket.request.max.bytes and was sent in parts(?<delivered>)", Error(&[Requests], &[])),
+    (r"(record (?<record>#)|batch) of (?<records>#)", Sentence),
+    (
+        r"(at least (?<at_least_bytes>#)|<size>) bytes [^0-9]{1,80} # more than the (?<gate>[a-z]+) limit of",
+        Sentence,
+    ),
     (r"action=((?<observed>observe)|(?<diverted>divert))", Logged),
     (r"client_id=(?<client_id>.{0,200}?) ,? (software=(?<software>.{0,200}?) ,?)? address=", Logged),
     // Consumers

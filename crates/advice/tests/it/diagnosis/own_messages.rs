@@ -302,3 +302,24 @@ fn the_library_that_a_refusal_names_as_its_client_identifies_the_sender() {
         "Flush.MaxMessages",
     );
 }
+
+#[test]
+fn the_first_sentence_gives_the_size_that_the_fields_do() {
+    for gate in [
+        Gate::Record,
+        Gate::Estimate,
+        Gate::Value,
+        Gate::Key,
+        Gate::Batch,
+        Gate::Uncompressed,
+    ] {
+        let limit = limit(gate, LimitSource::Rule, None);
+        let text = refusal(Enforcement::Refused, limit, 2_000_061, &[2_000_000])
+            .build()
+            .text;
+        let first = diagnosed(&text[..=text.find(". ").unwrap()]);
+        assert!(first.verdict.contains("2,000,061"), "{first:?}");
+        let bytes = first.question.value_bytes.or(first.question.key_bytes);
+        assert!(bytes.unwrap().abs_diff(2_000_000) < 100, "{first:?}");
+    }
+}
