@@ -59,6 +59,7 @@ const FILES: &[(&str, &str)] = files![
     "senders.js",
     "stale.js",
     "state.js",
+    "steady.js",
     "topic.js",
     "topics.js",
     "words.js",

@@ -9,7 +9,7 @@ use super::status::StatusView;
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Problem {
     /// Whether something is broken. Otherwise, it may break.
-    is_urgent: bool,
+    pub is_urgent: bool,
     title: &'static str,
     text: String,
     /// The next step.

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 use sizegate_protocol::text::as_rfc3339;
+use sizegate_protocol::vocabulary::StoreOperation;
 
 /// The status of this replica.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -36,7 +37,7 @@ pub struct StatusView {
     pub warnings: Vec<String>,
     /// The features that are off because the control plane cannot log in; `None` if all are on.
     pub degraded: Option<sizegate_cluster::Degradation>,
-    /// The failures of the object store and of side topics, newest first.
+    /// The failures of the parts on which offloading and diverting depend.
     pub failures: Vec<FailureView>,
     /// The arguments that point a command at this proxy's configuration.
     pub command_arguments: String,
@@ -73,35 +74,45 @@ pub struct ReloadView {
     pub needs_restart: Vec<String>,
 }
 
-/// The kind of place to which sizegate moves large records.
+/// The kind of a part on which offloading or diverting depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureKind {
-    /// An object store.
+    /// The object store or the reference store.
     Store,
     /// A side topic.
     SideTopic,
+    /// A topic's settings.
+    Settings,
+    /// sizegate's own memory.
+    Memory,
 }
 
 /// The failed batches of one topic and client, or the failing requests of one store operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FailureView {
-    /// The kind of the place that failed.
+    /// The kind of the part that failed.
     pub kind: FailureKind,
-    /// The store's address, or the side topic.
+    /// The store's address, the topic, or `memory.limit`.
     pub name: String,
+    /// The part and its state, in a sentence without a full stop.
+    pub title: String,
     /// The cause of the last failure.
     pub cause: String,
     /// The next step.
     pub advice: String,
-    /// Whether nothing has succeeded since the last failure.
+    /// Whether the failure has not ended yet.
     pub is_failing: bool,
     /// Whether writes fail. Otherwise, reads do.
     pub is_write: bool,
+    /// The store operation; `None` for batches.
+    pub operation: Option<StoreOperation>,
     /// The topic of the batches; `None` for a store operation.
     pub topic: Option<String>,
     /// The client id of the batches; `None` for a store operation.
     pub client_id: Option<String>,
+    /// The client's library, `name/version`; `None` for a store operation.
+    pub software: Option<String>,
     /// The number of failed batches.
     pub batches: u64,
     /// The time of the last failure.

@@ -1,82 +1,134 @@
-//! Describes the failures of the object store and of side topics, each with its next step.
+//! Decides what is failing. The status, the page's alerts and `explain` only show the result.
+//!
+//! | Part | Its failure ends when |
+//! |---|---|
+//! | A store | it takes a write, or a request of the failing operation succeeds there |
+//! | A side topic | it takes a write, or the known topics disprove the cause |
+//! | A topic's settings | the control plane reads them, or finds that the topic is gone |
+//! | Memory | no batch has lacked it for [`MEMORY_QUIET_TIME`] |
 
 use std::time::{Duration, SystemTime};
 
-use sizegate_config::Config;
+use sizegate_cluster::Cluster;
+use sizegate_policy::settings::SettingsLookup;
 use sizegate_protocol::vocabulary::StoreOperation;
 use sizegate_proxy::Shared;
-use sizegate_telemetry::Destination;
+use sizegate_telemetry::{FailedRequest, FailedWrite, Fault, SideTopicFault};
 
-use crate::admin::{FailureKind, FailureView};
+/// The time without a failed batch after which a shortage of memory has ended. Producers retry
+/// within seconds.
+const MEMORY_QUIET_TIME: Duration = Duration::from_secs(60);
 
-/// Lists the failed batches, and then the store's failing operations.
-pub(super) fn failures(shared: &Shared, config: &Config) -> Vec<FailureView> {
-    let arguments = shared.commands.sizegate_arguments();
-    // The requests to both stores are counted together.
-    let stores = config.claim_check.iter().flat_map(|claim| {
-        let reference = claim.reference_store.as_ref().map(|store| &store.uri);
-        [Some(&claim.store), reference]
-            .into_iter()
-            .flatten()
-            .map(ToString::to_string)
-    });
-    let store = FailureView {
-        kind: FailureKind::Store,
-        name: Vec::from_iter(stores).join(" or "),
-        cause: String::new(),
-        advice: format!(
-            "Run `sizegate claim doctor{arguments}`, which tests the store and names the cure."
-        ),
-        is_failing: true,
-        is_write: true,
-        topic: None,
-        client_id: None,
-        batches: 0,
-        last_at: SystemTime::now(),
-    };
-    let policy = shared.policy.load();
-    let batches = shared.failed_writes.list().into_iter().filter_map(|write| {
-        let place = match &write.destination {
-            Destination::Store => store.clone(),
-            // A reload has removed the side topic, so no write will ever end its failure.
-            Destination::SideTopic(name) if !policy.is_own_topic(name) => return None,
-            Destination::SideTopic(name) => FailureView {
-                kind: FailureKind::SideTopic,
-                name: name.to_string(),
-                advice: format!(
-                    "Check that the side topic's partitions have a leader and enough in-sync replicas, and run \
-                     `sizegate check --cluster{arguments}`."
-                ),
-                ..store.clone()
-            },
+/// A failure of one part, for one topic and client or for one store operation.
+pub(super) struct Failure {
+    pub fault: Fault,
+    pub cause: String,
+    pub evidence: Evidence,
+    pub last_at: SystemTime,
+    pub state: State,
+}
+
+/// The work that has failed.
+pub(super) enum Evidence {
+    Batches {
+        topic: String,
+        client_id: String,
+        software: String,
+        count: u64,
+    },
+    Requests(StoreOperation),
+}
+
+/// The state of a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    /// Nothing shows that the part works again.
+    Failing,
+    /// The part has taken a write since.
+    Succeeded,
+    /// No write has tested the part, but the cause is gone.
+    Disproved,
+}
+
+impl Failure {
+    /// Returns whether producers are affected. Otherwise, only consumers are.
+    pub(super) fn is_write(&self) -> bool {
+        matches!(
+            self.evidence,
+            Evidence::Batches { .. } | Evidence::Requests(StoreOperation::Put)
+        )
+    }
+
+    fn of_batches(write: FailedWrite, cluster: &Cluster) -> Self {
+        let age = write.last_at.elapsed().unwrap_or_default();
+        let state = if write.has_succeeded {
+            State::Succeeded
+        } else if is_disproved(&write.fault, age, cluster) {
+            State::Disproved
+        } else {
+            State::Failing
         };
-        Some(FailureView {
+        Self {
+            fault: write.fault,
             cause: write.cause,
-            is_failing: write.is_failing,
-            topic: Some(write.topic.to_string()),
-            client_id: Some(write.client_id),
-            batches: write.batches,
+            evidence: Evidence::Batches {
+                topic: write.topic.to_string(),
+                client_id: write.client_id,
+                software: write.software,
+                count: write.batches,
+            },
             last_at: write.last_at,
-            ..place
-        })
-    });
-    let operations = shared
-        .metrics
-        .claims()
-        .store_views()
+            state,
+        }
+    }
+
+    fn of_request(request: FailedRequest) -> Self {
+        Self {
+            fault: Fault::Store(request.store),
+            cause: format!(
+                "{} requests fail with a {} error",
+                request.operation, request.outcome
+            ),
+            evidence: Evidence::Requests(request.operation),
+            last_at: request.at,
+            state: State::Failing,
+        }
+    }
+}
+
+/// Lists the failed batches, newest first, and then the stores' failing operations.
+pub(super) fn failures(shared: &Shared) -> Vec<Failure> {
+    let policy = shared.policy.load();
+    let mut writes = shared.failed_writes.list();
+    // No write will ever end the failure of a side topic that a reload has removed.
+    writes
+        .retain(|it| !matches!(&it.fault, Fault::SideTopic(name, _) if !policy.is_own_topic(name)));
+    let batches = writes
         .into_iter()
-        .filter_map(|view| {
-            Some(FailureView {
-                cause: format!(
-                    "{} requests fail with a {} error",
-                    view.operation, view.failing?
-                ),
-                is_write: view.operation == StoreOperation::Put.label(),
-                last_at: store
-                    .last_at
-                    .checked_sub(Duration::from_secs(view.failed_age_seconds?))?,
-                ..store.clone()
-            })
-        });
-    batches.chain(operations).collect()
+        .map(|write| Failure::of_batches(write, &shared.cluster));
+    let requests = shared.metrics.claims().failed_requests();
+    batches
+        .chain(requests.into_iter().map(Failure::of_request))
+        .collect()
+}
+
+/// Returns whether the proxy knows that the cause of a fault of this age is gone.
+fn is_disproved(fault: &Fault, age: Duration, cluster: &Cluster) -> bool {
+    let is_later = |read_age: Option<Duration>| read_age.is_some_and(|it| it < age);
+    match fault {
+        Fault::SideTopic(name, SideTopicFault::Missing) => cluster.topic(name).is_some(),
+        Fault::SideTopic(name, SideTopicFault::Compacted) => {
+            cluster.settings(name).compacts() == Some(false)
+        }
+        Fault::SettingsUnread(name) => match cluster.topic(name) {
+            Some(topic) if !matches!(topic.settings(), SettingsLookup::Denied(_)) => {
+                is_later(topic.limits_age())
+            }
+            // No batch waits for the settings of a topic that is gone or denied.
+            _ => is_later(cluster.status().refresh_age),
+        },
+        Fault::NoMemory => age >= MEMORY_QUIET_TIME,
+        Fault::Store(_)
+        | Fault::SideTopic(_, SideTopicFault::Refused | SideTopicFault::Unavailable) => false,
+    }
 }

@@ -1,4 +1,4 @@
-// The Explain form keeps no stale field, and marks each mistake where it was made.
+// The Explain form keeps what was entered, and marks each mistake where it was made.
 //
 // url= kcat= bootstrap= strict= watched=
 
@@ -21,16 +21,37 @@ assert.ok(!await produce(strict, [200_000], "checkout"));
 const [refusal] = (await api(`refusals?topic=${strict}`)).refusals;
 
 await run({
-  "a pasted error starts a new question, and keeps only what was typed for it": async (open) => {
-    const page = await open({ hash: `#/explain?topic=${watched}&value_bytes=200&client=sarama` });
+  "a paste erases nothing, neither a link's topic nor the answered message": async (open) => {
+    const page = await open({ hash: `#/topics/${strict}` });
+    await page.getByRole("link", { name: "Check a record size" }).click();
+    await answer(page).getByText("No sizes were entered").waitFor();
+    await paste(page, "Broker: Message size too large");
+    await submit(page, { "Value size": "70000" });
+    await answer(page).getByText("sizegate refuses it first").waitFor();
+    await paste(page, "\nCaused by: a timeout");
+    const labels = ["Error message", "Topic", "Value size"];
+    assert.deepEqual(await Promise.all(labels.map((label) => field(page, label).inputValue())),
+      ["Broker: Message size too large\nCaused by: a timeout", strict, "70000"]);
+  },
+
+  "a size that is left from another question is pointed out, and a rounded one is not": async (open) => {
+    const page = await open({ hash: `#/explain?topic=${strict}&value_bytes=200` });
     await answer(page).getByText("No limit is exceeded").waitFor();
-    await field(page, "Principal").fill("alice");
     await paste(page, refusal.text);
     await submit(page);
-    await answer(page).getByText("sizegate refuses it first").waitFor();
-    const labels = ["Error message", "Topic", "Value size", "Client library", "Principal"];
-    assert.deepEqual(await Promise.all(labels.map((label) => field(page, label).inputValue())), [refusal.text, "", "", "", "alice"]);
-    assert.doesNotMatch(await text(answer(page)), /sarama/);
+    assert.equal(await markAt(page, "Value size"), "The message is about a record of about 200,011 bytes, but the given sizes make one of 209.");
+    await submit(page, { "Value size": "200KiB" });
+    await answer(page).getByText("counts as 204,811 bytes").waitFor();
+    assert.equal(await page.locator("[aria-invalid]").count(), 0);
+  },
+
+  "a size as sizegate writes it is read, and so is the first sentence of a refusal": async (open) => {
+    const page = await open({ hash: "#/explain" });
+    await submit(page, { Topic: strict, "Value size": "100,000 bytes" });
+    await answer(page).getByText("counts as 100,011 bytes").waitFor();
+    await submit(page, { Topic: "", "Value size": "", "Error message": refusal.text.slice(0, refusal.text.indexOf(". ") + 1) });
+    await answer(page).getByText("counts as 200,011 bytes").waitFor();
+    assert.doesNotMatch(await text(answer(page)), /does not give the size/);
   },
 
   "a field that contradicts the message is pointed out, in the form and in the answer": async (open) => {

@@ -5,7 +5,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 
 import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, go, run, view } from "./driver.mjs";
-import { api, refresh, text } from "./traffic.mjs";
+import { api, refresh, text, untilFocusedOnScreen } from "./traffic.mjs";
 
 const { phase, topic, place, peer, config } = OPTIONS;
 const alerts = (page) => page.getByRole("region", { name: "Needs attention" }).locator("> ul > li");
@@ -58,6 +58,26 @@ const failingPlace = {
     await verdict.getByText("accepts the record").waitFor();
   },
 
+  "every answer about the topic names the failure": async (open) => {
+    const page = await open();
+    for (const [sizes, start] of [["&value_bytes=2MB", "The client refuses it first"], ["&value_bytes=200", "accepts the record"], ["", "No sizes"]]) {
+      await go(page, `#/explain?topic=${topic}&client=librdkafka${sizes}`);
+      const verdict = await text(page.getByRole("region", { name: "Answer" }).locator(".outcome").filter({ hasText: start }));
+      assert.ok(verdict.includes(`${place} is failing`), verdict);
+      assert.doesNotMatch(verdict, /No later check/);
+    }
+  },
+
+  "a partition and a library find the failed writes, and a filter that hides them says so": async (open) => {
+    const page = await open();
+    for (const words of [`${topic}-0`, "librdkafka"]) {
+      assert.match(await view(page, `#/refusals?topic=${words}`), /Failed writes .* scanner/);
+    }
+    assert.match(await view(page, "#/refusals?client=scanner&gate=key"), /Nothing matches the filter\. It hides 1 batch that could not be written/);
+    await page.getByRole("link", { name: "View the failed writes" }).click();
+    await page.getByRole("table", { name: "Failed writes" }).waitFor();
+  },
+
   "the API has the same facts, and no credential": async () => {
     const status = await api("status");
     const [failure] = status.failures;
@@ -107,8 +127,13 @@ const replicas = {
       const shown = await view(page, "#/replicas");
       assert.match(shown, /The configuration reload failed.*not responding/);
       assert.doesNotMatch(shown, /\bready\b/);
+      const dead = page.getByRole("row").filter({ hasText: "not responding" });
+      assert.match(await text(dead), /Check that the replica is running/);
+      if (width < 800) assert.equal(await dead.locator("td:visible").count(), 1, "no label lacks a value");
       await assertNoSidewaysScroll(page, `replicas at ${width}`);
       await picture(page, "replicas");
+      await dead.getByRole("link", { name: "View the alerts" }).click();
+      await untilFocusedOnScreen(page.getByRole("region", { name: "Needs attention" }));
     }
   },
 };

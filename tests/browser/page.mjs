@@ -19,7 +19,7 @@ await run({
     const page = await open();
     assert.equal(await page.title(), "Topics · sizegate");
     const summary = (await page.locator("#summary").innerText()).replace(/\s+/g, " ");
-    assert.match(summary, /^Ready.* client connections? .*topics? on 1 broker.*memory budget in use$/);
+    assert.match(summary, /^Degraded.* client connections? .*topics? on 1 broker.*memory budget in use$/);
     for (const role of ["banner", "main", "contentinfo"]) assert.equal(await page.getByRole(role).count(), 1, role);
     const nav = page.getByRole("navigation", { name: "Sections" });
     assert.deepEqual(await nav.getByRole("link").evaluateAll((links) => links.map((link) => link.getAttribute("href"))),
@@ -466,7 +466,7 @@ await run({
     await page.context().unroute("**/api/**");
     await page.getByRole("button", { name: "Pause updates" }).click();
     await page.getByRole("button", { name: "Resume updates" }).click();
-    await page.getByText(/^Ready/).waitFor();
+    await page.getByText(/^Degraded/).waitFor();
   },
 
   "without scripts it says whether clients are served, and where to look": async (open) => {

@@ -126,6 +126,14 @@ await run({
     }
   },
 
+  "a known client's library is used, and the verdict for another names the deciding fields": async (open) => {
+    assert.ok(await produce(logs, [200_000], "shipper"));
+    const page = await open({ hash: `#/explain?topic=${logs}&value_bytes=200000&client_id=shipper` });
+    assert.match(await text(verdict(page, `written to ${side}`)), /This answer is for librdkafka/);
+    await submit(page, { "Client ID": "stranger" });
+    await verdict(page, "sizegate diverts the record instead: give its client library or its idempotence").waitFor();
+  },
+
   "a refusal's card opens the form with its own facts": async (open) => {
     assert.ok(!await produce(strict, [200_000], "checkout"));
     const [refusal] = (await api(`refusals?topic=${strict}`)).refusals;

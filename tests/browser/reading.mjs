@@ -11,8 +11,9 @@ const cards = (page) => page.getByRole("article");
 const heading = (page, name) => page.getByRole("heading", { level: 1, name, exact: true });
 const inView = (page, name) => page.getByRole("main").getByRole("link", { name, exact: true }).first();
 
-/** Causes refusals, and waits until the page shows the last of them. */
+/** Causes refusals while the list is below the screen, and waits until it has the last of them. */
 async function refuseMore(page, times, clientId) {
+  await page.evaluate(() => scrollTo(0, 0));
   assert.ok(!await produce(strict, Array(times).fill(70_000), clientId));
   const [newest] = (await api("refusals")).refusals;
   await refresh(page);
@@ -22,7 +23,7 @@ async function refuseMore(page, times, clientId) {
 await run({
   "the focus and the selection outlive new refusals, even a page of them": async (open) => {
     assert.ok(!await produce(strict, [70_000, 80_000], "app"));
-    const page = await open({ hash: "#/refusals" });
+    const page = await open({ hash: "#/refusals", height: 400 });
     const [first, second] = await Promise.all([0, 1].map((i) => cards(page).nth(i).getAttribute("aria-label")));
     await page.getByRole("article", { name: first }).getByRole("button").focus();
     await page.getByRole("article", { name: second }).locator(".text").evaluate((node) => getSelection().selectAllChildren(node));
@@ -73,7 +74,7 @@ await run({
     await page.getByText("1 of 75 refusals").waitFor();
     assert.equal(await text(cards(page).locator(".name")), `${watched}-0`);
     await page.getByLabel(/^Filter by topic/).fill(`${watched}-1`);
-    await page.getByText("None of the stored refusals matches.").waitFor();
+    await page.getByText("Nothing matches the filter.").waitFor();
   },
 
   "more than a page of topics can be ordered by their largest record": async (open) => {

@@ -13,6 +13,10 @@ const cards = (page) => page.getByRole("article");
 const attention = (page) => page.getByRole("region", { name: "Needs attention" });
 const names = (page) => page.locator("tbody .name").allInnerTexts();
 
+async function picture(page, name) {
+  if (process.env.SIZEGATE_SCREENSHOTS) await page.screenshot({ path: `${process.env.SIZEGATE_SCREENSHOTS}/${name}-${page.viewportSize().width}.png` });
+}
+
 /** Causes refusals, and waits until the page has loaded them. */
 async function refuse(page, times, clientId) {
   assert.ok(!await produce(strict, Array(times).fill(70_000), clientId));
@@ -85,6 +89,71 @@ await run({
     await page.evaluate(() => scrollTo(0, 0));
     await refresh(page);
     await cards(page).first().getByText("third", { exact: true }).waitFor();
+  },
+
+  "the first card stays in place while refusals arrive, until the reader asks for them": async (open) => {
+    for (const [width, height] of [[1200, 2400], [375, 667]]) {
+      const page = await open({ hash: "#/refusals", width, height });
+      const card = page.getByRole("article", { name: await cards(page).first().getAttribute("aria-label"), exact: true });
+      await card.evaluate((node) => node.scrollIntoView({ block: "end" }));
+      await page.evaluate(() => scrollBy(0, -100));
+      const { y } = await card.boundingBox();
+      await refuse(page, 30, `at-${width}`);
+      assert.ok(Math.abs((await card.boundingBox()).y - y) < 2, `at ${width}`);
+      await picture(page, "newer");
+      await page.getByRole("button", { name: "Show 30 newer refusals" }).click();
+      await untilFocusedOnScreen(cards(page).first().filter({ hasText: `at-${width}` }));
+    }
+  },
+
+  "Back returns to a link to the latest refusal, although another is now the latest": async (open) => {
+    const page = await open({ hash: "#/refusals" });
+    const latest = page.getByRole("row").filter({ hasText: "second" }).getByRole("link", { name: /^Latest refusal/ });
+    await latest.click();
+    await page.getByRole("heading", { level: 1, name: /^Refusal / }).waitFor();
+    assert.ok(!await produce(strict, [70_000], "second"));
+    await back(page);
+    await untilFocusedOnScreen(latest);
+  },
+
+  "no column is clipped on a tablet, and no labels of a chart overlap on a phone": async (open) => {
+    for (const width of [740, 800, 1024, 1160]) {
+      const page = await open({ hash: "#/refusals", width });
+      await picture(page, "groups");
+      assert.equal(await page.locator(".table").evaluate((table) => table.scrollWidth - table.clientWidth), 0, `at ${width}`);
+    }
+    assert.ok(await produce(plain, [300, 20_000]));
+    for (const width of [320, 375, 414]) {
+      const page = await open({ width });
+      for (const topic of [plain, strict]) {
+        await go(page, `#/topics/${topic}`);
+        const boxes = await page.locator(".drawing .label").evaluateAll((labels) => labels.map((label) => label.getBoundingClientRect().toJSON()));
+        assert.ok(boxes.length > 1 && boxes.slice(1).every((box, i) => box.left > boxes[i].right), `${topic} at ${width}`);
+      }
+      await page.locator(".chart").scrollIntoViewIfNeeded();
+      await picture(page, "chart");
+    }
+  },
+
+  "a member that is too small has a mark, which leads to the alerts every time": async (open) => {
+    const page = await open({ hash: "#/topics?q=invoices", width: 375, height: 667 });
+    await picture(page, "member");
+    await page.getByRole("link", { name: "too small for its main topic" }).first().click();
+    await untilFocusedOnScreen(attention(page));
+    // Other tests' topics can push the member off the first page, which has no filter now.
+    await page.route("**/api/v1/topics*", async (route) => {
+      const json = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...json, topics: json.topics.filter(({ topic }) => topic.startsWith("invoices")) } });
+    });
+    await refresh(page);
+    await page.getByRole("link", { name: "too small for its main topic" }).first().click();
+    await untilFocusedOnScreen(attention(page));
+  },
+
+  "the newest of many jobs with records of one size is listed first": async (open) => {
+    for (let job = 1; job <= 6; job++) assert.ok(!await produce(strict, [950_000], `job-${job}`));
+    const page = await open({ hash: `#/topics/${strict}` });
+    assert.equal(await page.getByRole("table", { name: "Senders of large records" }).locator(".name").first().innerText(), "job-6");
   },
 
   "a sender without refusals is no link, and an evicted refusal is found by its client and its ID": async (open) => {

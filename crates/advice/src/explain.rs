@@ -5,7 +5,7 @@
 //! | Job | Modules |
 //! |---|---|
 //! | Resolve the question | `question`, `numbers`, `case`, `record`, `limits`, `clients` |
-//! | Predict the outcome | `checks` (clients and brokers); `gates`, `offloaded` and `memory` (sizegate); `symptom` |
+//! | Predict the outcome | `checks` (clients and brokers); `gates`, `offloaded` and `memory` (sizegate); `symptom`, `outage` |
 //! | Predict the effect on other records | `full_batch`, `members` |
 //! | Advise | `changes`, which follows `large_values` and from which `remedy` is derived; `divert` |
 //! | Read an error message | `diagnosis` |
@@ -28,17 +28,19 @@ mod members;
 mod memory;
 mod numbers;
 mod offloaded;
+mod outage;
 mod question;
 mod record;
 mod remedy;
 mod symptom;
 mod text;
 
-pub use answer::{Answer, answer};
+pub use answer::{Answer, answer, answer_during};
 pub use changes::Change;
 pub use checks::{Check, CheckOutcome, LIBRDKAFKA_RECEIVE_BYTES, Party};
 pub use diagnosis::{By, Cause, Diagnosis, Missing, Mistake, NOT_RECOGNISED, diagnose};
 pub use limits::{Candidate, CandidateRole, GateLimit};
+pub use outage::Outage;
 pub use question::{BadQuestion, Producer, Question, SizeBasis, client_name, client_names};
 pub use record::EstimatedRecord;
 pub use remedy::{Advice, AdviceState};

@@ -65,7 +65,7 @@ pub enum TopicListing {
 /// The topics that hold tickets of one store, as far as this process knows.
 #[derive(Debug)]
 pub struct TicketTopics {
-    kind: StoreKind,
+    pub(crate) kind: StoreKind,
     store: Store,
     timing: Timing,
     started: Instant,

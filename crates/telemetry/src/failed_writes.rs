@@ -1,4 +1,4 @@
-//! Remembers the batches that failed because sizegate could not write to the object store or to a side topic.
+//! Remembers the batches that failed because a part on which offloading or diverting depends did.
 //!
 //! Invariant: there are at most [`MAX_ENTRIES`] entries, with texts of bounded length. The oldest is evicted first.
 
@@ -8,38 +8,86 @@ use std::time::SystemTime;
 use parking_lot::Mutex;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::first_bytes;
+use sizegate_protocol::vocabulary::{Dependency, StoreKind};
 
 use crate::refusal_entry::MAX_FIELD_BYTES;
 
 const MAX_ENTRIES: usize = 100;
 const MAX_CAUSE_BYTES: usize = 512;
 
-/// A place to which sizegate moves large records.
+/// The way in which a [`Dependency`] has failed. It decides the next step, and when the failure
+/// ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Destination {
-    /// The claim check's stores.
-    Store,
-    /// The side topic of this name.
-    SideTopic(Arc<str>),
+pub enum Fault {
+    /// A store has not taken an object.
+    Store(StoreKind),
+    /// This side topic has not taken a copy.
+    SideTopic(Arc<str>, SideTopicFault),
+    /// The control plane has not read the settings of this topic.
+    SettingsUnread(Arc<str>),
+    /// sizegate had no memory for the batch.
+    NoMemory,
 }
 
-/// The failed batches of one topic and client.
+/// The reason why a side topic has not taken a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SideTopicFault {
+    /// It does not exist.
+    Missing,
+    /// It is compacted.
+    Compacted,
+    /// sizegate has no login with the permission, or the broker has refused the write.
+    Refused,
+    /// The write was not acknowledged in time.
+    Unavailable,
+}
+
+impl Fault {
+    /// Returns the part that has failed.
+    pub fn dependency(&self) -> Dependency {
+        match self {
+            Self::Store(store) => Dependency::Store(*store),
+            Self::SideTopic(name, _) => Dependency::SideTopic(Arc::clone(name)),
+            Self::SettingsUnread(name) => Dependency::Settings(Arc::clone(name)),
+            Self::NoMemory => Dependency::Memory,
+        }
+    }
+}
+
+/// A batch that has just failed.
+#[derive(Debug)]
+pub struct FailedBatch<'a> {
+    /// The fault.
+    pub fault: Fault,
+    /// The error, which must not contain a secret.
+    pub cause: &'a str,
+    /// The batch's topic.
+    pub topic: &'a Arc<str>,
+    /// The client id.
+    pub client_id: &'a str,
+    /// The client library, `name/version`, or an empty string.
+    pub software: &'a str,
+}
+
+/// The batches of one topic and client that one part has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailedWrite {
-    /// The place that could not be written to.
-    pub destination: Destination,
+    /// The last fault.
+    pub fault: Fault,
     /// The topic of the batches.
     pub topic: Arc<str>,
     /// The client id.
     pub client_id: String,
+    /// The client library, `name/version`, or an empty string.
+    pub software: String,
     /// The cause of the last failure.
     pub cause: String,
     /// The number of batches.
     pub batches: u64,
     /// The time of the last failure.
     pub last_at: SystemTime,
-    /// Whether no write to the destination has succeeded since.
-    pub is_failing: bool,
+    /// Whether the part has taken a write since.
+    pub has_succeeded: bool,
 }
 
 /// The failed batches, oldest first.
@@ -47,12 +95,15 @@ pub struct FailedWrite {
 pub struct FailedWrites(Mutex<Vec<FailedWrite>>);
 
 impl FailedWrites {
-    /// Counts a failed batch. `cause` must not contain a secret.
-    pub fn failed(&self, destination: Destination, topic: &Arc<str>, client_id: &str, cause: &str) {
-        let client_id = first_bytes(client_id, MAX_FIELD_BYTES);
+    /// Counts a failed batch.
+    pub fn failed(&self, batch: FailedBatch<'_>) {
+        let client_id = first_bytes(batch.client_id, MAX_FIELD_BYTES);
+        let dependency = batch.fault.dependency();
         let mut entries = self.0.lock();
         let is_same = |it: &mut FailedWrite| {
-            it.destination == destination && it.topic == *topic && it.client_id == client_id
+            it.topic == *batch.topic
+                && it.client_id == client_id
+                && it.fault.dependency() == dependency
         };
         let mut batches = entries
             .extract_if(.., is_same)
@@ -63,20 +114,21 @@ impl FailedWrites {
             entries.remove(0);
         }
         entries.push(FailedWrite {
-            destination,
-            topic: Arc::clone(topic),
+            fault: batch.fault,
+            topic: Arc::clone(batch.topic),
             client_id: client_id.to_owned(),
-            cause: first_bytes(cause, MAX_CAUSE_BYTES).to_owned(),
+            software: first_bytes(batch.software, MAX_FIELD_BYTES).to_owned(),
+            cause: first_bytes(batch.cause, MAX_CAUSE_BYTES).to_owned(),
             batches,
             last_at: SystemTime::now(),
-            is_failing: true,
+            has_succeeded: false,
         });
     }
 
-    /// Notes that a destination has taken a write.
-    pub fn succeeded(&self, destination: &Destination) {
+    /// Notes that a store or a side topic has taken a write.
+    pub fn succeeded(&self, dependency: &Dependency) {
         for entry in self.0.lock().iter_mut() {
-            entry.is_failing &= entry.destination != *destination;
+            entry.has_succeeded = entry.has_succeeded || entry.fault.dependency() == *dependency;
         }
     }
 
@@ -90,23 +142,33 @@ impl FailedWrites {
 mod tests {
     use super::*;
 
+    fn fail(writes: &FailedWrites, fault: Fault, client_id: &str) {
+        writes.failed(FailedBatch {
+            fault,
+            cause: "Timeout",
+            topic: &"orders".into(),
+            client_id,
+            software: "",
+        });
+    }
+
     #[test]
-    fn a_success_ends_only_its_own_destinations_failures_and_keeps_their_counts() {
-        let (writes, side) = (
-            FailedWrites::default(),
-            Destination::SideTopic("side".into()),
-        );
-        for destination in [Destination::Store, side.clone(), Destination::Store] {
-            writes.failed(destination, &"orders".into(), "shop", "Timeout");
+    fn a_success_ends_only_its_own_parts_failures_and_keeps_their_counts() {
+        let writes = FailedWrites::default();
+        let main = Fault::Store(StoreKind::Age);
+        let reference = Fault::Store(StoreKind::Reference);
+        let side = Fault::SideTopic("side".into(), SideTopicFault::Missing);
+        for fault in [&main, &side, &reference, &main] {
+            fail(&writes, fault.clone(), "shop");
         }
-        writes.succeeded(&Destination::Store);
+        writes.succeeded(&main.dependency());
         let states = writes
             .list()
             .into_iter()
-            .map(|it| (it.destination, it.batches, it.is_failing));
+            .map(|it| (it.fault, it.batches, it.has_succeeded));
         assert_eq!(
             Vec::from_iter(states),
-            [(Destination::Store, 2, false), (side, 1, true)]
+            [(main, 2, true), (reference, 1, false), (side, 1, false)]
         );
     }
 
@@ -114,12 +176,7 @@ mod tests {
     fn the_oldest_of_too_many_clients_is_evicted() {
         let writes = FailedWrites::default();
         for n in 0..=MAX_ENTRIES {
-            writes.failed(
-                Destination::Store,
-                &"orders".into(),
-                &n.to_string(),
-                "Timeout",
-            );
+            fail(&writes, Fault::NoMemory, &n.to_string());
         }
         let list = writes.list();
         assert_eq!(

@@ -10,9 +10,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use sizegate_protocol::batch::RecordParts;
+use sizegate_protocol::vocabulary::StoreKind;
 
 use crate::keys::{Keys, TicketVerifyError};
-use crate::location::{Location, StoreKind};
+use crate::location::Location;
 use crate::object_key::split_uri;
 use crate::open::OpenBatch;
 use crate::origin::Origin;

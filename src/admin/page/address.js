@@ -10,9 +10,9 @@
 /**
  * @typedef {object} Position
  * @property {number} top The scroll offset.
- * @property {string | null} href The target of the link that has the focus.
+ * @property {string | null} key The identity of the link that has the focus.
  * @property {number} [offset] The link's distance from the top of the screen.
- * @property {number} nth The link's index among the view's links with that target.
+ * @property {number} nth The link's index among the view's links with that identity.
  */
 
 /** Browsers limit how often a page may change its history, so a position is saved only once scrolling has stopped. */
@@ -43,10 +43,17 @@ export function address(path, choices) {
 }
 
 /**
- * @param {string | null} href
+ * Returns a link's identity: its target, or its key if the target changes with the data.
+ * @param {Element | null} link
+ * @returns {string | null}
+ */
+const keyOf = (link) => link?.getAttribute("data-key") ?? link?.getAttribute("href") ?? null;
+
+/**
+ * @param {string | null} key
  * @returns {HTMLAnchorElement[]}
  */
-const linksTo = (href) => [...document.querySelectorAll("a")].filter((link) => link.getAttribute("href") === href && !link.closest("header"));
+const linksWith = (key) => [...document.querySelectorAll("a")].filter((link) => keyOf(link) === key && !link.closest("header, [hidden]"));
 
 let timer = 0;
 /** The address of the view on screen. The browser changes `location` a moment before it tells the page. */
@@ -69,9 +76,9 @@ export function replaceAddress(hash) {
 export function savePosition() {
   clearTimeout(timer);
   if (location.hash !== shownHash) return;
-  const href = document.activeElement?.getAttribute("href") ?? null;
-  const nth = linksTo(href).findIndex((link) => link === document.activeElement);
-  history.replaceState({ top: scrollY, href, nth, offset: linksTo(href)[nth]?.getBoundingClientRect().top }, "");
+  const key = keyOf(document.activeElement);
+  const nth = linksWith(key).findIndex((link) => link === document.activeElement);
+  history.replaceState({ top: scrollY, key, nth, offset: linksWith(key)[nth]?.getBoundingClientRect().top }, "");
 }
 
 /**
@@ -88,8 +95,8 @@ export function arrive() {
  * @param {Position} position
  * @returns {void}
  */
-export function restorePosition({ top, href, nth, offset }) {
-  const link = linksTo(href)[nth];
+export function restorePosition({ top, key, nth, offset }) {
+  const link = linksWith(key)[nth];
   link?.focus({ preventScroll: true });
   // The content above the link may have grown.
   if (link && offset !== undefined) scrollBy(0, link.getBoundingClientRect().top - offset);

@@ -17,6 +17,8 @@ export const MEASURES = {
 const HEIGHT = 260;
 const TOP = 52;
 const BOTTOM = 34;
+/** The room for one and a half labels, because the first and the last are not centred. */
+const TICK_SPACING = 84;
 const MIB = 1 << 20;
 
 /** Returns the size that a refusal contributes to the chart of `gate`, or null if that size was not measured. */
@@ -111,7 +113,7 @@ function drawing(buckets, limits, largest, width) {
       hasLabel && label("value", bucket.count, forwarded + refused),
       bucket.refused > 0 && label("value refused", bucket.refused, forwarded + refused + (hasLabel ? 14 : 0)));
   });
-  const step = Math.max(1, Math.ceil((lastPower - first) / (inner / 58)));
+  const step = Math.max(1, Math.ceil((lastPower - first) / (inner / TICK_SPACING)));
   const ticks = [];
   for (let power = first; power <= lastPower; power += step) {
     const at = x(2 ** power);

@@ -66,7 +66,7 @@ export function body({ claims, state }) {
     section("topics", "By topic", "Offloaded values by topic", topics(claims), "No values have been offloaded or redeemed."),
     section("held", "Blocked partitions", "Blocked partitions", held(claims, command), "No consumer is waiting for a value."),
     section("fallback", "Fallback topics", "Records sent to fallback topics", fallback(claims, command), "No records have been sent to a fallback topic."),
-    section("store", "Object store", "Object store operations", store(claims), "No requests have been sent to the object store."),
+    section("store", "Object store", "Object store operations", store(claims, state.failures), "No requests have been sent to the object store."),
   ];
 }
 
@@ -119,12 +119,19 @@ function fallback(claims, command) {
   return [["Topic", "Records by cause", { label: "Latest", kind: "num" }, { label: "List or redrive the records", kind: "third" }], rows];
 }
 
-function store(claims) {
+/** An operation's own state follows its last request to either store, so `failures` decides. */
+function operationState({ operation, replica, failing, failing_seconds: seconds }, failures) {
+  if (failing) return el("span", { class: "overtext" }, `failing (${failing}) for ${lasting(seconds)}`);
+  const failure = failures.find((row) => row.operation === operation && row.replica === replica);
+  return failure ? el("span", { class: "overtext" }, "failing for ", el("bdi", {}, failure.name)) : el("span", { class: "good" }, "healthy");
+}
+
+function store(claims, failures) {
   const rows = claims.store.map((operation) => ({
     key: `${operation.operation} ${operation.replica ?? ""}`,
     cells: [
       [el("span", { class: "name" }, operation.operation), whose(operation)],
-      operation.failing ? el("span", { class: "overtext" }, `failing (${operation.failing}) for ${lasting(operation.failing_seconds)}`) : el("span", { class: "good" }, "healthy"),
+      operationState(operation, failures),
       byClass(operation.outcomes),
       `${number(operation.mean_seconds * 1000)} ms`,
     ],

@@ -36,6 +36,14 @@ export function link(hash, attributes, ...children) {
  */
 export const topicLink = (name, attributes, ...more) => link(`topics/${encodeURIComponent(name)}`, attributes, name, ...more);
 
+/**
+ * Returns a link to the alerts.
+ * @param {Record<string, unknown>} attributes
+ * @param {string} words
+ * @returns {Element}
+ */
+export const alertLink = (attributes, words) => link("topics?at=alerts", attributes, words);
+
 /** Renders a message from the server. Spans in backticks become code, and `plain` renders the rest. */
 export function prose(text, plain = (part) => part) {
   return text.split(/`([^`\n]+)`/).map((part, i) => (i % 2 === 0 ? plain(part) : el("code", {}, part)));
@@ -72,6 +80,9 @@ function hasLongName(node) {
   return node.nodeType === Node.TEXT_NODE ? LONG_NAME.test(node.data) : [...node.childNodes].some(hasLongName);
 }
 
+/** The number of columns that fit side by side on a tablet. */
+const MAX_NARROW_COLUMNS = 6;
+
 /** A table that stays one for screen readers when narrow screens lay its rows out as cards. */
 export function table(caption, heads, rows) {
   const labels = heads.map((head) => (typeof head === "string" ? { label: head } : head));
@@ -83,7 +94,7 @@ export function table(caption, heads, rows) {
     inner.classList.toggle("long", hasLongName(inner));
     return el(tag, { ...attributes, class: kind, "data-label": label }, inner);
   };
-  return el("div", { class: "table" }, el("table", { role: "table" },
+  return el("div", { class: labels.length > MAX_NARROW_COLUMNS ? "table dense" : "table" }, el("table", { role: "table" },
     el("caption", { class: "hidden" }, caption),
     el("thead", { role: "rowgroup" }, el("tr", { role: "row" },
       labels.map(({ label, kind }) => el("th", { scope: "col", role: "columnheader", class: kind }, label)))),

@@ -6,7 +6,7 @@ import { diagnosed, explained, failed } from "./answer.js";
 import { Failure } from "./ask.js";
 import { el } from "./dom.js";
 import { failedBatches } from "./failures.js";
-import { fill, values } from "./fields.js";
+import { values } from "./fields.js";
 import { markFields, questionForm, send } from "./question.js";
 
 export const label = "Explain";
@@ -36,7 +36,6 @@ export function toolbar({ submit }) {
   const form = questionForm(status);
   tab = { form, status, result: el("section", { class: "result", "aria-label": "Answer", tabindex: -1 }), asked: null };
   form.addEventListener("input", showState);
-  form.querySelector("#error")?.addEventListener("paste", forgetQuestion);
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     submit(values(form));
@@ -44,16 +43,6 @@ export function toolbar({ submit }) {
   return el("div", {},
     el("p", { class: "facts above" }, "Check whether the client, sizegate or the broker would refuse a record of a given size. No record is produced."),
     form, tab.result);
-}
-
-/**
- * Clears the fields that are left from the answered question, because a pasted error starts a new one.
- * @returns {void}
- */
-function forgetQuestion() {
-  const typed = Object.entries(values(tab.form)).filter(([name, value]) => value !== tab.asked?.[name]);
-  if (tab.asked) fill(tab.form, new URLSearchParams(typed));
-  markFields(tab.form, null);
 }
 
 /** @returns {boolean} */

@@ -1,4 +1,5 @@
-// The failures of the object store and of side topics, and the batches that failed with them.
+// The parts that have failed, and the batches that failed with them. The server decides what is
+// failing, and words it.
 
 import { clientLink } from "./clients.js";
 import { el, link, prose, table, topicLink } from "./dom.js";
@@ -11,11 +12,14 @@ import { ago, clock, count, number, sentence } from "./words.js";
  * @typedef {object} Failure
  * @property {string} kind
  * @property {string} name
+ * @property {string | null} title Replicas of 0.20.0 have none.
  * @property {string} cause
  * @property {string} advice
  * @property {boolean} is_failing
+ * @property {string | null} operation
  * @property {string | null} topic
  * @property {string | null} client_id
+ * @property {string | null} software
  * @property {number} batches
  * @property {string} last_at
  * @property {string} replica
@@ -34,37 +38,46 @@ export const failuresOf = (status) =>
 
 /**
  * @param {Failure} failure
+ * @returns {string}
+ */
+export const titleOf = ({ title, name, is_failing: isFailing }) => title ?? `${name} ${isFailing ? "is failing" : "has failed"}`;
+
+/** @type {Record<string, string>} */
+const KINDS = { store: "store", side_topic: "side topic", settings: "settings of", memory: "memory:" };
+
+/**
+ * @param {Failure} failure
  * @returns {unknown[]}
  */
-const placeOf = ({ kind, name }) => (kind === "store" ? ["object store ", el("bdi", {}, name)] : ["side topic ", topicLink(name)]);
+const partOf = ({ kind, name }) => [`${KINDS[kind] ?? kind} `, ["side_topic", "settings"].includes(kind) ? topicLink(name) : el("bdi", {}, name)];
 
 /**
  * @param {Failure[]} all
  * @returns {Failure[][]}
  */
-const byPlace = (all) => [...Map.groupBy(all, ({ kind, name }) => `${kind} ${name}`).values()];
+const byPart = (all) => [...Map.groupBy(all, ({ kind, name }) => `${kind} ${name}`).values()];
 
 /**
- * Says which place has failed, why, and what to do.
- * @param {Failure[]} rows The failures of one place.
+ * Says which part has failed, why and when, and what to do unless the failure has ended.
+ * @param {Failure[]} rows The failures of one part.
  * @returns {unknown[]}
  */
 function headline(rows) {
   const [first] = [...rows.filter((row) => row.is_failing), ...rows];
   const age = ago((Date.now() - Math.max(...rows.map((row) => Date.parse(row.last_at)))) / 1000);
   return [
-    el("strong", {}, "The ", placeOf(first), first.is_failing ? " is failing. " : " has failed, but a later write succeeded. "),
-    "Cause: ", prose(`${first.cause}. Last failure: ${age}. ${sentence(first.advice)}`),
+    el("strong", {}, `${titleOf(first)}. `),
+    "Cause: ", prose(`${first.cause}. Last failure: ${age}. ${first.is_failing ? sentence(first.advice) : ""}`),
   ];
 }
 
 /**
- * Returns an alert for each place that is failing, or has failed in the last ten minutes.
+ * Returns an alert for each part that is failing, or has failed in the last ten minutes.
  * @param {Failure[]} all
  * @returns {Element[]}
  */
 export function failureAlerts(all) {
-  return byPlace(all.filter((row) => row.is_failing || seenNow([row]).length)).map((rows) => {
+  return byPart(all.filter((row) => row.is_failing || seenNow([row]).length)).map((rows) => {
     const [{ kind, name }] = rows;
     const senders = [...Map.groupBy(rows.filter((row) => row.topic), (row) => `${row.topic} ${row.client_id}`).values()];
     const lines = senders.slice(0, MAX_NAMED).map((same) => el("li", {}, topicLink(same[0].topic ?? ""), ": ",
@@ -87,10 +100,10 @@ export function failedBatches(all) {
   if (!failed.length) return null;
   const rows = failed.map((row) => ({
     key: JSON.stringify([row.kind, row.name, row.topic, row.client_id, row.replica]),
-    cells: [[topicLink(row.topic ?? "", { class: "name" }), whose(row)], clientLink(row.client_id ?? ""), placeOf(row), number(row.batches), clock(row.last_at)],
+    cells: [[topicLink(row.topic ?? "", { class: "name" }), whose(row)], clientLink(row.client_id ?? ""), partOf(row), number(row.batches), clock(row.last_at)],
   }));
   return el("section", { "aria-labelledby": "h-failed" },
     el("h2", { id: "h-failed" }, "Failed writes"),
-    byPlace(failed).map((same) => el("p", { class: `outcome ${same.some((row) => row.is_failing) ? "over" : "near"}` }, headline(same))),
-    table("Failed writes", ["Topic", "Client", "Written to", { label: "Failed batches", kind: "num" }, { label: "Latest", kind: "num" }], rows));
+    byPart(failed).map((same) => el("p", { class: `outcome ${same.some((row) => row.is_failing) ? "over" : "near"}` }, headline(same))),
+    table("Failed writes", ["Topic", "Client", "Failed part", { label: "Failed batches", kind: "num" }, { label: "Latest", kind: "num" }], rows));
 }

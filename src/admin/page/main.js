@@ -4,9 +4,10 @@
 
 import { address, arrive, place, replaceAddress, restorePosition, savePosition } from "./address.js";
 import { get, getRefusals } from "./ask.js";
-import { el, link, show } from "./dom.js";
+import { alertLink, el, link, show } from "./dom.js";
 import { fill } from "./fields.js";
 import { now } from "./recent.js";
+import { keepCardInPlace } from "./steady.js";
 import { staleLines, updated } from "./stale.js";
 import { STATE_ROUTES, attention, refusalsOnDisplay, refusedNow, stateOf, summary } from "./state.js";
 import { clock, count } from "./words.js";
@@ -127,9 +128,11 @@ async function refresh() {
   // A later refresh is under way, possibly for another view.
   if (mine !== asked) return;
   loaded = responses;
-  paintState(state);
   current.data = { ...Object.fromEntries(Object.entries(asks).map(([key, route]) => [key, loaded.get(route).data])), state };
-  paint();
+  keepCardInPlace(() => {
+    paintState(state);
+    paint();
+  });
   if (!isPaused) timer = setTimeout(refresh, EVERY_MS);
 }
 
@@ -144,7 +147,7 @@ function paintState(state) {
   const [items, refused] = [attention(state), refusedNow(state)];
   alertCount = items.length + now(state.recent).length;
   const isUrgent = items.some((item) => item.className === "over") || state.badges.refusals?.kind === "over";
-  show($("attention-link"), link("topics?at=alerts", { class: isUrgent ? "overtext" : "neartext" }, `View ${count(alertCount, "alert")}`));
+  show($("attention-link"), alertLink({ class: isUrgent ? "overtext" : "neartext" }, `View ${count(alertCount, "alert")}`));
   placeAttention();
   // What is broken, what was refused, what will be a matter of time.
   const list = (kind) => el("ul", { "data-key": kind }, items.filter((item) => item.className === kind));
@@ -190,6 +193,14 @@ document.addEventListener("visibilitychange", () => {
   if (!document.hidden && !isPaused) refresh();
 });
 addEventListener("hashchange", () => open(false));
+main.addEventListener("click", (event) => {
+  // The browser reports no change for a link to the current address.
+  if (event.target.closest("a")?.hash !== location.hash || !place().params.has("at")) return;
+  event.preventDefault();
+  history.replaceState(null, "");
+  open(false);
+});
+main.addEventListener("repaint", paint);
 let width = innerWidth;
 addEventListener("resize", () => {
   if (innerWidth !== width && current) paint();

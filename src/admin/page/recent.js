@@ -21,7 +21,7 @@ const keyOf = (group) => `${group.topic} ${gateOf(group)} ${group.client_id} ${g
 const severity = (group) => (group.is_observed || group.is_diverted || isProbe(group) ? "near" : "over");
 
 /** A link to the last refusal of the group. */
-const lastOne = (group) => link(`refusal/${encodeURIComponent(group.last_id)}`, { class: "latest" }, `Latest refusal, ${since(group.last_at)}`);
+const lastOne = (group) => link(`refusal/${encodeURIComponent(group.last_id)}`, { class: "latest", "data-key": keyOf(group) }, `Latest refusal, ${since(group.last_at)}`);
 
 /** A bar for each minute of the last hour; the words beside it say the sum. */
 export function minutes(byMinute) {

@@ -8,6 +8,7 @@ import { failedBatches } from "./failures.js";
 import { filters, input, labelled, select } from "./fields.js";
 import { recentTable } from "./recent.js";
 import { none, whose } from "./replicas.js";
+import { newerButton, steady } from "./steady.js";
 import { GATES, ago, clock, count, errorText, isInvalidTicket, number } from "./words.js";
 
 export const label = "Refusals";
@@ -37,19 +38,32 @@ export function body({ refusals: response, state }, { params }) {
   const matches = (refusal) => (!choices.gate || refusal.gate === choices.gate) && (!choices.client || refusal.client_id === choices.client)
     && speaksOf(refusal, words);
   const key = address("refusals", choices);
-  const refusals = steady([...response.refusals, ...response.earlier], key);
-  const found = refusals.filter(matches);
-  const failed = failedBatches(state.failures.filter(matches));
+  const refusals = [...response.refusals, ...response.earlier];
+  const matching = refusals.filter(matches);
+  const found = steady(matching, key);
+  // Failed writes are counted by topic, so a partition finds those of its topic.
+  const partition = Number(/-(\d+)$/.exec(words)?.[1]);
+  const failed = failedBatches(state.failures.filter((failure) => failure.topic && matches({ ...failure, partition })));
   const shown = shownCount(params);
-  const total = found.length === refusals.length ? count(found.length, "refusal") : `${number(found.length)} of ${count(refusals.length, "refusal")}`;
+  const isFiltered = Object.values(choices).some(Boolean);
+  const total = isFiltered ? `${number(matching.length)} of ${count(refusals.length, "refusal")}` : count(refusals.length, "refusal");
   return [
     el("p", { role: "status", class: "quiet", tabindex: -1 }, failed && !found.length ? "Only failed writes match" : `${total}, newest first`),
     failed,
     recentTable(state.recent, matches),
-    found.length ? el("h2", {}, "Details") : failed ? null : none(refusals.length ? "None of the stored refusals matches." : "No refusals since startup."),
+    found.length ? el("h2", {}, "Details") : failed ? null : nothing(isFiltered, state.failures),
+    newerButton(matching, key),
     cards(found.slice(0, shown), key),
     found.length > shown ? el("p", {}, link(address("refusals", { ...choices, shown: shown + MORE }), { class: "button" }, "Show more")) : null,
   ];
+}
+
+/** Says that the list is empty, and points to the failed writes that the filter hides. */
+function nothing(isFiltered, failures) {
+  if (!isFiltered) return none("No refusals since startup.");
+  const batches = failures.reduce((sum, failure) => sum + failure.batches, 0);
+  const hidden = [` It hides ${count(batches, "batch", "batches")} that could not be written. `, link("refusals", {}, "View the failed writes"), "."];
+  return none(["Nothing matches the filter.", batches ? hidden : null]);
 }
 
 /** Returns whether a refusal, or a group of them, has a name that contains `words`. */
@@ -67,26 +81,6 @@ const placeOf = ({ topic, partition }) => (partition >= 0 ? `${topic}-${partitio
  * @returns {Element}
  */
 export const cards = (refusals, key) => el("ol", { class: "refusals", "data-key": key, "data-retains": true }, refusals.map(entry));
-
-/** The refusals last shown in the most recent lists, by key. */
-const lists = new Map();
-const MAX_LISTS = 10;
-
-/**
- * Returns `refusals`, or the earlier ones if the reader has scrolled into the list with this key, or is returning to it.
- * @param {object[]} refusals
- * @param {string} key
- * @returns {object[]}
- */
-export function steady(refusals, key) {
-  const list = [...document.querySelectorAll("ol.refusals")].find(({ dataset }) => dataset.key === key);
-  const isReading = list ? list.getBoundingClientRect().top < 0 : history.state?.top > 0;
-  const shown = (isReading && lists.get(key)) || refusals;
-  lists.delete(key);
-  lists.set(key, shown);
-  if (lists.size > MAX_LISTS) lists.delete(lists.keys().next().value);
-  return shown;
-}
 
 /** Returns the address of the Explain tab for a refusal's own message and sender. */
 const explanationOf = ({ text, error_code: code, topic, client, client_id, principal, software }) =>

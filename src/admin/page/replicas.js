@@ -1,6 +1,7 @@
 // The replicas that are shown together (`admin.peers`), and which of them did not answer.
 
-import { el, link, prose, table } from "./dom.js";
+import { alertLink, el, prose, table } from "./dom.js";
+import { titleOf } from "./failures.js";
 import { ago, number, size } from "./words.js";
 
 export const label = "Replicas";
@@ -20,7 +21,7 @@ export const tellWhose = (state) => {
 
 /**
  * Says that a list is empty, which holds only for the replicas that answer.
- * @param {string} words
+ * @param {unknown} words
  * @returns {Element}
  */
 export const none = (words) => el("p", { class: "empty" }, words, isIncomplete ? " That is unknown for the replicas that are not responding." : null);
@@ -68,11 +69,14 @@ export function body({ status: { replicas } }) {
 }
 
 function state(replica) {
-  if (replica.error) return el("span", { class: "overtext" }, prose(`not responding: ${replica.error}`));
-  if (replica.why_not_ready.length) return el("span", { class: "overtext" }, prose(`not ready: ${replica.why_not_ready.join("; ")}`));
+  const alerts = alertLink({ class: "block" }, "View the alerts");
+  if (replica.error) {
+    return [el("span", { class: "overtext" }, prose(`not responding: ${replica.error}`)), el("span", { class: "block" }, prose(replica.advice ?? "")), alerts];
+  }
+  if (replica.health === "not_ready") return [el("span", { class: "overtext" }, prose(`not ready: ${replica.why_not_ready.join("; ")}`)), alerts];
   if (!replica.problems) return el("span", { class: "quiet" }, "serves clients; its own page lists its problems");
-  const failing = replica.failures.filter((failure) => failure.is_failing).map(({ name }) => ({ is_urgent: true, title: `${name} is failing` }));
+  const failing = replica.failures.filter((failure) => failure.is_failing).map((failure) => ({ is_urgent: true, title: titleOf(failure) }));
   const titles = new Map([...failing, ...replica.problems].map(({ title, is_urgent: isUrgent }) => [title, isUrgent ? "overtext" : "neartext"]));
   if (!titles.size) return el("span", { class: "good" }, "ready");
-  return [...[...titles].map(([title, kind]) => el("span", { class: `${kind} block` }, title)), link("topics?at=alerts", {}, "View the alerts")];
+  return [...[...titles].map(([title, kind]) => el("span", { class: `${kind} block` }, title)), alerts];
 }

@@ -30,10 +30,11 @@ export function stateOf(loaded) {
     failures: failuresOf(status), badges: {} };
 }
 
-export function summary({ status, isStatusStale, failures }) {
+/** The words for the values of `health`. */
+const HEALTH = { ready: "Ready", degraded: "Degraded", not_ready: "Not ready" };
+
+export function summary({ status, isStatusStale }) {
   if (isStatusStale) return el("strong", { class: "bad" }, "Status unknown");
-  const isImpaired = failures.some((failure) => failure.is_failing) || (status.replicas ?? []).some((replica) => replica.error || replica.why_not_ready.length);
-  const word = status.why_not_ready.length ? "Not ready" : isImpaired ? "Degraded" : "Ready";
   const { control_plane: plane } = status;
   // Of the replicas that answer: the others are named below.
   const all = (status.replicas ?? []).filter((replica) => replica.version);
@@ -46,7 +47,7 @@ export function summary({ status, isStatusStale, failures }) {
     `${size(sum("held_bytes"))} of ${size(sum("memory_budget_bytes"))} memory budget in use`,
   ].filter(Boolean);
   return [
-    el("strong", { class: word === "Ready" ? "good" : "bad" }, word),
+    el("strong", { class: status.health === "ready" ? "good" : "bad" }, HEALTH[status.health] ?? "Status unknown"),
     facts.map((fact) => [el("span", { class: "dot", "aria-hidden": "true" }, " · "), el("span", { class: "hidden" }, ", "), fact]),
   ];
 }

@@ -6,7 +6,7 @@ import { el, link, table } from "./dom.js";
 import { bar, countText, gates, largestRecord, largestText, percent } from "./bars.js";
 import { distribution, MEASURES } from "./chart.js";
 import { failedBatches } from "./failures.js";
-import { cards, steady } from "./refusals.js";
+import { cards } from "./refusals.js";
 import { familyOf } from "./families.js";
 import { stuck, stuckLine } from "./consumers.js";
 import { suspects, suspectLine } from "./lingering.js";
@@ -14,6 +14,7 @@ import { recentTable, seenNow } from "./recent.js";
 import { none, whose } from "./replicas.js";
 import { sampleNote } from "./sampling.js";
 import { sendersSection } from "./senders.js";
+import { newerButton, steady } from "./steady.js";
 import { GATES, count, forwarded, limitText, number, scopeText, sourceText } from "./words.js";
 
 const REFUSALS = 10;
@@ -58,7 +59,7 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
     waiting(state.lingering, name),
     failed && !refusals.refusals.length ? null : el("section", { "aria-labelledby": "h-refusals" },
       el("h2", { id: "h-refusals" }, "Recent refusals"),
-      last(steady(refusals.refusals, name), name)),
+      last(refusals.refusals, name)),
   ];
 }
 
@@ -136,9 +137,11 @@ function omitted({ batches, largest_sent: sent }, refused) {
     `The largest record sent was ${sent.at_least ? "at least " : ""}${number(sent.record_bytes)} bytes.`);
 }
 
-function last(refusals, name) {
+function last(latest, name) {
+  const refusals = steady(latest, name);
   if (!refusals.length) return none("No recent refusal is for this topic.");
   return [
+    newerButton(latest, name),
     cards(refusals.slice(0, REFUSALS), name),
     refusals.length > REFUSALS ? el("p", {}, link(address("refusals", { topic: name }), {}, "All refusals for this topic")) : null,
   ];

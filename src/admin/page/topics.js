@@ -3,7 +3,8 @@
 import { address } from "./address.js";
 import { gateLine, gates } from "./bars.js";
 import { role } from "./counterparts.js";
-import { el, link, table } from "./dom.js";
+import { alertLink, el, link, table } from "./dom.js";
+import { misaligned } from "./families.js";
 import { filters, input, labelled, select } from "./fields.js";
 import { isProbe } from "./harm.js";
 import { now } from "./recent.js";
@@ -40,10 +41,11 @@ export function body({ topics, state }, { params }) {
   const nearShare = state.status?.near_limit ?? 1;
   const blocked = new Set(state.claims?.held.map(({ topic }) => topic));
   const failing = new Set(state.failures.filter((failure) => failure.is_failing).map(({ topic }) => topic));
+  const tooSmall = new Set(misaligned(state.families).map(({ topic }) => topic));
   // A topic's most harmful group comes last, so its position is the one that the map keeps.
   const harm = new Map(now(state.recent).reverse().map((group, i) => [group.topic, i + 1]));
   const all = topics.topics.map((topic) => ({ ...topic, isBlocked: blocked.has(topic.topic), isFailing: failing.has(topic.topic),
-    harm: harm.get(topic.topic) ?? 0, gates: gates(topic, nearShare) }));
+    isTooSmall: tooSmall.has(topic.topic), harm: harm.get(topic.topic) ?? 0, gates: gates(topic, nearShare) }));
   const found = all.filter(matches(params)).sort(order(params.get("order")));
   const pages = Math.max(1, Math.ceil(found.length / PAGE));
   const page = Math.min(pages, Math.max(1, Number(params.get("page")) || 1));
@@ -74,8 +76,9 @@ function cells(topic, nearShare) {
   const observed = batches?.observed ?? 0;
   return [
     [link(`topics/${encodeURIComponent(topic.topic)}`, { class: "name" }, topic.topic),
-      topic.isBlocked ? el("span", { class: "overtext block" }, "a partition is blocked") : null,
-      topic.isFailing ? el("span", { class: "overtext block" }, "its large records cannot be written") : null,
+      topic.isBlocked ? alertLink({ class: "overtext block" }, "a partition is blocked") : null,
+      topic.isFailing ? alertLink({ class: "overtext block" }, "its large records cannot be written") : null,
+      topic.isTooSmall ? alertLink({ class: "neartext block" }, "too small for its main topic") : null,
       topic.rule ? el("span", { class: "quiet block" }, `rule “${topic.rule}”`, topic.action === "reject" ? "" : `, ${topic.action}`) : null,
       role(topic), whose(topic)],
     topic.gates.length

@@ -26,7 +26,8 @@ pub(super) enum MergeStrategy {
     /// Like `Merged`, followed by a step that compares the merged fields with each other.
     MergedThen(Fields, fn(&mut Value)),
     /// The local response is kept, and these fields of each replica's response are added to the list of replicas.
-    PerReplica(Fields),
+    /// A final step then compares the replicas.
+    PerReplica(Fields, fn(&mut Value)),
 }
 
 /// The type of a value and the way two values are merged. `Text`, `Count` and `Number` keep the first value.
@@ -104,7 +105,7 @@ pub(super) fn merge_responses(
             }
             sort_and_truncate(&rule, &mut body);
         }
-        MergeStrategy::PerReplica(fields) => {
+        MergeStrategy::PerReplica(fields, _) => {
             let rule = MergeRule::Object(fields);
             for (name, state) in others.into_iter().chain([(name, body.clone())]) {
                 let state = match rule.validate(state) {
@@ -115,11 +116,11 @@ pub(super) fn merge_responses(
             }
         }
     }
-    if let MergeStrategy::MergedThen(_, finish) = strategy {
-        finish(&mut body);
-    }
     if let Value::Object(body) = &mut body {
         body.insert("replicas".to_owned(), Value::Array(queried));
+    }
+    if let MergeStrategy::MergedThen(_, finish) | MergeStrategy::PerReplica(_, finish) = strategy {
+        finish(&mut body);
     }
     body
 }
@@ -541,7 +542,7 @@ mod tests {
         assert_eq!(body["replicas"][0]["control_plane"]["is_up"], true);
         assert_eq!(
             body["replicas"][2],
-            json!({"instance": "c", "error": NOT_UNDERSTOOD})
+            json!({"instance": "c", "error": NOT_UNDERSTOOD, "health": "unknown"})
         );
     }
 }

@@ -8,6 +8,7 @@ use super::merge::MergeRule::{
 };
 use super::merge::Order::{Ascending, Descending, Unsorted};
 use super::merge::{Fields, MergeRule, MergeStrategy, Rows};
+use crate::admin::health::add_replicas_health;
 use crate::admin::lingering::list_producers_once;
 
 /// Returns how the responses for a path are combined, or `None` if all replicas would give the same response or the
@@ -18,7 +19,10 @@ pub(super) fn merge_strategy(path: &str) -> Option<&'static MergeStrategy> {
 }
 
 const PATHS: [(&str, MergeStrategy); 9] = [
-    ("/api/v1/status", MergeStrategy::PerReplica(STATUS)),
+    (
+        "/api/v1/status",
+        MergeStrategy::PerReplica(STATUS, add_replicas_health),
+    ),
     (
         "/api/v1/topics",
         MergeStrategy::Merged(&[("topics", List(&TOPICS))]),
@@ -138,12 +142,15 @@ const FAILURES: Rows = concatenated(
     &[
         ("kind", Text),
         ("name", Text),
+        ("title", OPTIONAL_TEXT),
         ("cause", Text),
         ("advice", Text),
         ("is_failing", Flag),
         ("is_write", Flag),
         ("topic", OPTIONAL_TEXT),
+        ("operation", OPTIONAL_TEXT),
         ("client_id", OPTIONAL_TEXT),
+        ("software", OPTIONAL_TEXT),
         ("batches", Count),
         ("last_at", Text),
     ],

@@ -7,6 +7,7 @@ mod families;
 mod harm;
 mod lingering;
 mod outages;
+mod parts;
 mod sampling;
 mod verdicts;
 mod workflows;

@@ -9,6 +9,7 @@ use super::case::Case;
 use super::changes::{Change, draft};
 use super::checks::{CheckOutcome, Party, predict};
 use super::full_batch::{FullBatch, predict_refused_batch};
+use super::outage::{self, Outage};
 use super::{
     Advice, BadQuestion, Check, EstimatedRecord, ExplainInputs, GateLimit, Question, SizeBasis,
     divert, limits, remedy, text,
@@ -63,6 +64,18 @@ pub struct Answer {
 /// # Errors
 /// The question is invalid, or the codec is unknown.
 pub fn answer(question: &Question, facts: &ExplainInputs<'_>) -> Result<Answer, BadQuestion> {
+    answer_during(&[], question, facts)
+}
+
+/// Answers a question for a running proxy, and names those of its outages that concern the topic.
+///
+/// # Errors
+/// The question is invalid, or the codec is unknown.
+pub fn answer_during(
+    outages: &[Outage],
+    question: &Question,
+    facts: &ExplainInputs<'_>,
+) -> Result<Answer, BadQuestion> {
     question.check()?;
     if question.producer.compression.is_some() && question.producer.codec().is_none() {
         return Err(BadQuestion::Impossible(
@@ -154,7 +167,8 @@ pub fn answer(question: &Question, facts: &ExplainInputs<'_>) -> Result<Answer, 
             rules_for_some_clients.join("\", \"")
         ));
     }
-    Ok(Answer {
+    let outages = outage::concerning(&case, outages);
+    let mut answer = Answer {
         topic: question.topic.clone(),
         rule: case.rule.map(|rule| rule.name.clone()),
         rules_for_some_clients,
@@ -169,7 +183,7 @@ pub fn answer(question: &Question, facts: &ExplainInputs<'_>) -> Result<Answer, 
             .filter(|passes| !passes || question.basis != Some(SizeBasis::LowerBound)),
         refused_by,
         verdict: predicted
-            .map(|found| text::verdict(&case, found))
+            .map(|found| text::verdict(&case, found, &outages))
             .unwrap_or_default(),
         remedy: predicted
             .map(|found| remedy::steps(&case, found, &changes, &caveats))
@@ -178,41 +192,12 @@ pub fn answer(question: &Question, facts: &ExplainInputs<'_>) -> Result<Answer, 
         safest: predicted.and_then(|found| divert::for_prediction(&case, found)),
         changes,
         notes,
-    })
+    };
+    outage::name_all(&outages, &mut answer, predicted);
+    Ok(answer)
 }
 
 impl Answer {
-    /// Returns whether sizegate would write the record to a side topic.
-    pub fn is_diverted(&self) -> bool {
-        self.checks
-            .iter()
-            .any(|check| check.outcome == CheckOutcome::Diverts)
-    }
-
-    /// Withdraws a favourable verdict, because the record must be written to a `destination` that is failing.
-    pub fn depend_on_failing(&mut self, destination: &str, cause: &str, advice: &str) {
-        let Some(record) = self.record.filter(|_| self.refused_by.is_none()) else {
-            return;
-        };
-        self.passes = None;
-        self.verdict = format!(
-            "The record may be refused now: it must be written to {destination}, which is failing ({cause}). {advice}"
-        );
-        self.unseen.push(UnreadFact {
-            what: format!("whether {destination} has recovered"),
-            grant: None,
-        });
-        self.checks.push(Check {
-            by: Party::Sizegate,
-            what: "sizegate's own write".to_owned(),
-            size_bytes: record.record_bytes,
-            limit_bytes: None,
-            source: destination.to_owned(),
-            outcome: CheckOutcome::MayRefuse,
-            note: cause.to_owned(),
-        });
-    }
-
     /// Renders the verdict and the changes within 80 columns. A question without sizes has neither, so its summary is the
     /// table of limits.
     pub fn summary(&self) -> String {

@@ -6,19 +6,19 @@ use sizegate_protocol::text::{counted, grouped, row, table};
 
 use super::case::Case;
 use super::changes::{Cure, Step};
-use super::checks::{Check, CheckOutcome, Party, Prediction, Row};
+use super::checks::{Check, CheckOutcome, Party, Prediction, Row, predict};
 use super::divert::NO_TRANSACTIONS;
 use super::full_batch::FullBatch;
-use super::{AdviceState, Answer, EstimatedRecord, SizeBasis};
+use super::{AdviceState, Answer, EstimatedRecord, Outage, SizeBasis};
 use sizegate_policy::libraries::large_values::NOT_SHRINKABLE;
 
 /// Summarises the result in a few sentences, with the reservation that the origin of the sizes calls for.
-pub(super) fn verdict(case: &Case<'_>, prediction: &Prediction) -> String {
+pub(super) fn verdict(case: &Case<'_>, prediction: &Prediction, outages: &[&Outage]) -> String {
     let passes = prediction.refusal().is_none();
     let verdict = if passes && case.facts.lacks_rules {
         "No known limit of Kafka or the client is exceeded, but sizegate may still refuse the record.".to_owned()
     } else {
-        outcome(case, prediction)
+        outcome(case, prediction, outages)
     };
     let reservation = match (case.question.basis, passes) {
         (Some(SizeBasis::LowerBound), true) if is_plain_acceptance(case, prediction) => {
@@ -48,7 +48,7 @@ fn is_plain_acceptance(case: &Case<'_>, prediction: &Prediction) -> bool {
         && !case.facts.lacks_rules
 }
 
-fn outcome(case: &Case<'_>, prediction: &Prediction) -> String {
+fn outcome(case: &Case<'_>, prediction: &Prediction, outages: &[&Outage]) -> String {
     let (record, topic) = (&prediction.record, &case.question.topic);
     let what = match record.records {
         _ if prediction.is_of_small_records => "a full batch of small records".to_owned(),
@@ -58,7 +58,7 @@ fn outcome(case: &Case<'_>, prediction: &Prediction) -> String {
     // A refusal and a diversion state the measured size. Any other verdict must show how the given sizes were read.
     let sized = format!("{what}{}", given_sizes(prediction));
     let mut text = if let Some(first) = prediction.refusal() {
-        refusal(case, prediction, first, &what)
+        refusal(case, prediction, first, &what, outages)
     } else if let Some(row) = prediction.with(CheckOutcome::Diverts).next() {
         format!(
             "sizegate diverts {what}: it {}, so it is written to {} instead of {topic}, {NO_TRANSACTIONS}. The \
@@ -87,6 +87,12 @@ fn outcome(case: &Case<'_>, prediction: &Prediction) -> String {
         );
     }
     text.extend(prediction.remark.iter().flat_map(|remark| [" ", remark]));
+    if is_refused && is_diverted_without_idempotence(case) {
+        text.push_str(
+            " If the producer is not idempotent, sizegate diverts the record instead: give its client library or \
+             its idempotence.",
+        );
+    }
     let open = prediction
         .rows
         .iter()
@@ -96,6 +102,18 @@ fn outcome(case: &Case<'_>, prediction: &Prediction) -> String {
         text.push_str(" This answer rests on a guessed compressed size.");
     }
     text
+}
+
+/// Returns whether only the assumption that the producer is idempotent prevents a diversion.
+fn is_diverted_without_idempotence(case: &Case<'_>) -> bool {
+    let is_assumed = case.question.producer.idempotent.is_none() && case.is_idempotent();
+    if !is_assumed || case.policy.side_topic.is_none() {
+        return false;
+    }
+    let mut question = case.question.clone();
+    question.producer.idempotent = Some(false);
+    let prediction = predict(&Case::new(&question, case.facts));
+    prediction.refusal().is_none() && prediction.has(CheckOutcome::Diverts)
 }
 
 /// Lists the sizes of a record's parts in parentheses.
@@ -130,7 +148,13 @@ fn excess(check: &Check) -> String {
     )
 }
 
-fn refusal(case: &Case<'_>, prediction: &Prediction, first: &Row, what: &str) -> String {
+fn refusal(
+    case: &Case<'_>,
+    prediction: &Prediction,
+    first: &Row,
+    what: &str,
+    outages: &[&Outage],
+) -> String {
     let (record, party) = (&prediction.record, party_name(first.check.by));
     let ticket = record
         .value_bytes
@@ -172,6 +196,7 @@ fn refusal(case: &Case<'_>, prediction: &Prediction, first: &Row, what: &str) ->
         let _ = write!(text, " These later checks would also refuse it: {later}.");
     } else if !prediction.has(CheckOutcome::Unknown)
         && !prediction.has(CheckOutcome::MayRefuse)
+        && !outages.iter().any(|outage| outage.stops(prediction))
         && full_batch.as_ref().is_none_or(FullBatch::passes)
     {
         text.push_str(" No later check would refuse it.");

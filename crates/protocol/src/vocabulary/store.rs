@@ -1,4 +1,31 @@
-//! The operations on an object store, and their results.
+//! The claim check's object stores, the operations on them, and their results.
+
+/// One of the claim check's two stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum StoreKind {
+    /// `claim_check.store`, whose objects may expire by age.
+    Age,
+    /// `claim_check.reference_store`, whose objects are kept for as long as a ticket references them.
+    Reference,
+}
+
+impl StoreKind {
+    /// Returns the value of `offload.lifetime` that selects the store.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Age => "age",
+            Self::Reference => "reference",
+        }
+    }
+
+    /// Returns the configuration key of the store's address.
+    pub const fn config_key(self) -> &'static str {
+        match self {
+            Self::Age => "claim_check.store",
+            Self::Reference => "claim_check.reference_store",
+        }
+    }
+}
 
 labelled! {
     /// The class of an object store failure.

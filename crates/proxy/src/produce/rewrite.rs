@@ -198,9 +198,9 @@ impl Rewriter {
             Obstacle::Forged(record, reason) => {
                 return offload_error(OffloadError::Forged(record, reason));
             }
-            Obstacle::Store(failure) => (
+            Obstacle::NotStored(fault, failure) => (
                 Some(Attempt::Inline(failure.clone())),
-                Some(OffloadError::Failed(failure)),
+                Some(OffloadError::Failed(fault, failure)),
             ),
             Obstacle::Unread(topic) => (None, Some(OffloadError::Unread(topic))),
             Obstacle::TooLargeToOffload => (Some(Attempt::TooLargeToOffload), None),

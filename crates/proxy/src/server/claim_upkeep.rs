@@ -105,7 +105,12 @@ impl Upkeep {
             let outcome = failure
                 .as_ref()
                 .map_or(StoreOutcome::Ok, |failure| failure.class.into());
-            metrics.store_request(StoreOperation::List, outcome, clock::since(started));
+            metrics.store_request(
+                self.store,
+                StoreOperation::List,
+                outcome,
+                clock::since(started),
+            );
             match (&failure, is_failing) {
                 (Some(failure), false) => {
                     let FailureFields { class, code, text } = failure.log_fields();

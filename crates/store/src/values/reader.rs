@@ -329,8 +329,12 @@ impl Reader {
             Ok(_) => StoreOutcome::Ok,
             Err(failure) => failure.class.into(),
         };
-        self.metrics
-            .store_request(StoreOperation::Get, outcome, started.elapsed());
+        self.metrics.store_request(
+            wanted.store,
+            StoreOperation::Get,
+            outcome,
+            started.elapsed(),
+        );
         value.map(ReadAttempt::Intact)
     }
 
@@ -348,6 +352,7 @@ impl Reader {
         match read.attempt(&store).await {
             Ok(ReadAttempt::Intact(object)) => {
                 self.metrics.store_request(
+                    wanted.store,
                     StoreOperation::Get,
                     StoreOutcome::Ok,
                     started.elapsed(),

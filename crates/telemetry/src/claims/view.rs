@@ -228,13 +228,21 @@ fn non_zero_counts(
 mod tests {
     use std::time::Duration;
 
+    use sizegate_protocol::vocabulary::StoreKind;
+
     use super::*;
 
     #[test]
     fn the_view_shows_held_partitions_and_store_failures_until_they_clear() {
         let metrics = ClaimMetrics::new(10);
-        let request =
-            |outcome| metrics.store_request(StoreOperation::Get, outcome, Duration::from_millis(3));
+        let request = |outcome| {
+            metrics.store_request(
+                StoreKind::Age,
+                StoreOperation::Get,
+                outcome,
+                Duration::from_millis(3),
+            )
+        };
         let position = ("loans".into(), 2, 7);
         assert!(metrics.hold(position.clone()) && !metrics.hold(position.clone()));
         let hold = |code| metrics.hold_because(position.clone(), code);

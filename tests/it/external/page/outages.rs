@@ -57,7 +57,7 @@ fn a_broken_store_is_named_in_every_view_until_it_works_again() {
     look(
         &sizegate,
         "store",
-        4,
+        6,
         &[("topic", &topic), ("place", &place)],
     );
     fs::remove_file(&store).unwrap();
@@ -91,7 +91,7 @@ fn a_side_topic_without_a_leader_is_named_in_every_view_until_it_has_one() {
     look(
         &sizegate,
         "side",
-        4,
+        6,
         &[("topic", "logs"), ("place", "oversized")],
     );
     kafka.restart(second);

@@ -42,7 +42,7 @@ fn browse(file: &str, fillers: usize, checks: usize) {
 
 #[test]
 fn explain_answers_the_question_in_the_form_and_the_address() {
-    browse("questions.mjs", 0, 9);
+    browse("questions.mjs", 0, 10);
 }
 
 #[test]
@@ -56,8 +56,8 @@ fn failed_requests_a_failing_store_and_a_failed_reload_are_shown() {
 }
 
 #[test]
-fn explain_keeps_no_stale_field_and_marks_each_mistake() {
-    browse("mistakes.mjs", 0, 5);
+fn explain_keeps_what_was_entered_and_marks_each_mistake() {
+    browse("mistakes.mjs", 0, 7);
 }
 
 #[test]
@@ -66,6 +66,6 @@ fn the_lists_rank_like_the_alerts_and_stay_in_place() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("invoices", 1, &[("max.message.bytes", "2000000")]);
     let member = kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, &[]);
-    browse("steadiness.mjs", 1, 7);
+    browse("steadiness.mjs", 1, 12);
     kafka.delete_topic(&member.name);
 }

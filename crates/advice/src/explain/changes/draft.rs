@@ -135,8 +135,12 @@ pub(in crate::explain) fn solve(case: &Case<'_>, first: &Prediction) -> Solution
             || last.has(Diverts)
             || is_new(Offloads)
             || last.is_guessed && !first.is_guessed;
-        let after = (is_refused && is_notable && !first.is_of_small_records)
-            .then(|| format!("After these changes: {}", text::verdict(changed, &last)));
+        let after = (is_refused && is_notable && !first.is_of_small_records).then(|| {
+            format!(
+                "After these changes: {}",
+                text::verdict(changed, &last, &[])
+            )
+        });
         notes.extend(after);
         Solution {
             changes,

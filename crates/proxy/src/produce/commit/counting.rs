@@ -88,6 +88,7 @@ impl Evaluator {
             records,
             bytes,
             new_objects,
+            ..
         } = offloaded;
         topic.metrics.offloaded.inc();
         let counts = self.shared.metrics.claims().topic(&topic.name);

@@ -11,7 +11,7 @@ use sizegate_protocol::inspect::{ContentLimits, InspectOptions, inspect, key_of}
 use sizegate_protocol::vocabulary::{Action, ErrorCode, Gate, RecordKey};
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_store::Failure;
-use sizegate_telemetry::Destination;
+use sizegate_telemetry::{FailedBatch, Fault};
 use sizegate_ticket::{FailureClass, TICKET_HEADER, TicketVerifyError};
 
 use super::cost::failed_transaction;
@@ -51,15 +51,10 @@ impl Evaluator {
             partition, client, ..
         } = batch;
         let obstacle = obstacle(measured);
-        if let Some((error, side_topic)) = obstacle.as_ref().zip(topic.policy.side_topic.clone())
-            && error.is_side_topic_failing()
+        if let Some((error, side_topic)) = obstacle.as_ref().zip(topic.policy.side_topic.as_ref())
+            && let Some(fault) = error.fault(side_topic)
         {
-            self.note_failed_write(
-                Destination::SideTopic(side_topic),
-                topic,
-                client,
-                &error.to_string(),
-            );
+            self.note_failed_write(fault, topic, client, &error.cause());
         }
         let is_transient = obstacle.as_ref().is_some_and(DivertError::is_retriable);
         // No client resends a batch after POLICY_VIOLATION.
@@ -227,20 +222,16 @@ impl Evaluator {
                 let advice = format!("{problem}: check the brokers and the login of cluster.admin");
                 let failure = Failure::new(FailureClass::Transient, "SettingsUnread", &advice);
                 log.log_failure(&topic.name, outcome, failure.log_fields());
-                self.note_failed_write(Destination::Store, topic, batch.client, &advice);
+                let cause = "no broker has reported the topic's retention to sizegate";
+                self.note_failed_write(Fault::SettingsUnread(unread), topic, batch.client, cause);
                 let text = format!(
                     "sizegate: the batch's values were not offloaded, because {problem}; retry the request"
                 );
                 PartitionResult::refused(batch.partition, NOT_ENOUGH_REPLICAS, text, Vec::new())
             }
-            OffloadError::Failed(failure) => {
+            OffloadError::Failed(fault, failure) => {
                 log.log_failure(&topic.name, outcome, failure.log_fields());
-                self.note_failed_write(
-                    Destination::Store,
-                    topic,
-                    batch.client,
-                    &failure.without_urls(),
-                );
+                self.note_failed_write(fault, topic, batch.client, &failure.without_urls());
                 let text = format!(
                     "sizegate: the batch is too large to store in Kafka, and its values could not be written to the \
                      object store in time ({}); retry the request",
@@ -253,17 +244,18 @@ impl Evaluator {
 
     fn note_failed_write(
         &self,
-        destination: Destination,
+        fault: Fault,
         topic: &TopicHandle,
         client: &ClientInfo,
         cause: &str,
     ) {
-        (self.shared.failed_writes).failed(
-            destination,
-            &topic.name,
-            client.client_id_text(),
+        self.shared.failed_writes.failed(FailedBatch {
+            fault,
             cause,
-        );
+            topic: &topic.name,
+            client_id: client.client_id_text(),
+            software: &client.software_text(),
+        });
     }
 
     /// Returns the formatted key of the offending record, if the violation names one or the batch has only one.

@@ -65,7 +65,9 @@ impl Diverter {
         let timed_out =
             || DivertError::Transient("the client's request timeout has passed".to_owned());
         let result = result.unwrap_or_else(|_| Err(timed_out().into()));
-        if let Err(Obstacle::Divert(error @ DivertError::Transient(_))) = &result {
+        if let Err(Obstacle::Divert(error)) = &result
+            && error.is_transient()
+        {
             self.failures
                 .insert(batch.topic.policy.side_topic.clone(), error.clone());
         }
@@ -186,7 +188,7 @@ impl From<NoMemory> for DivertError {
     fn from(error: NoMemory) -> Self {
         match error {
             NoMemory::NeverFits => Self::NoMemory,
-            NoMemory::Unavailable => Self::Transient("there is not enough free memory".to_owned()),
+            NoMemory::Unavailable => Self::NoFreeMemory,
         }
     }
 }

@@ -10,6 +10,7 @@ use sizegate_protocol::codec::{Decoders, upper_bound};
 use sizegate_protocol::inspect::{Scratch, size_alone};
 use sizegate_protocol::vocabulary::{Codec, Gate};
 use sizegate_store::Failure;
+use sizegate_telemetry::Fault;
 use sizegate_ticket::{OpenBatch, OpenBatchError, TicketVerifyError};
 
 use super::divert::Copies;
@@ -54,7 +55,8 @@ pub(crate) enum Obstacle {
     Unread(Arc<str>),
     /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, TicketVerifyError),
-    Store(Failure),
+    /// The values were not stored because of this fault, which a retry may not meet.
+    NotStored(Fault, Failure),
 }
 
 impl<E: Into<DivertError>> From<E> for Obstacle {

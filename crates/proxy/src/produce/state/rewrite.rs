@@ -7,8 +7,9 @@ use bytes::Bytes;
 use sizegate_config::Decode;
 use sizegate_policy::lifetime::Outliving;
 use sizegate_policy::{BatchFacts, PLACEHOLDER_CONDITION, RefusalNote, TopicPolicy, Violation};
-use sizegate_protocol::vocabulary::Note;
+use sizegate_protocol::vocabulary::{Note, StoreKind};
 use sizegate_store::{Failure, NewObject};
+use sizegate_telemetry::{Fault, SideTopicFault};
 use sizegate_ticket::TicketVerifyError;
 
 use super::acks::Acks;
@@ -141,6 +142,7 @@ pub(crate) struct Diverted {
 /// The values of a batch that go to the object store.
 #[derive(Debug)]
 pub(crate) struct Offloaded {
+    pub store: StoreKind,
     pub records: u64,
     pub bytes: u64,
     /// The objects that did not exist before. They count as orphans unless their batch is forwarded or held.
@@ -171,7 +173,7 @@ pub(crate) enum Attempt {
 pub(crate) enum OffloadError {
     /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, TicketVerifyError),
-    Failed(Failure),
+    Failed(Fault, Failure),
     /// The settings of this topic or family member are unread.
     Unread(Arc<str>),
 }
@@ -234,21 +236,68 @@ pub(crate) enum DivertError {
     Unread(Arc<str>),
     #[error("the side topic could not be written in time ({0}); retry the request")]
     Transient(String),
+    /// The control plane cannot look up the side topic, for this reason.
+    #[error("the side topic could not be written in time ({0}); retry the request")]
+    NoControlPlane(&'static str),
+    #[error(
+        "the side topic could not be written in time (there is not enough free memory); retry the request"
+    )]
+    NoFreeMemory,
 }
 
 impl DivertError {
     /// Returns whether a retry by the client may succeed.
     pub(crate) const fn is_retriable(&self) -> bool {
-        matches!(self, Self::Unread(_) | Self::Transient(_))
+        self.is_transient() || matches!(self, Self::Unread(_))
     }
 
-    /// Returns whether the side topic would not take any other copy either.
-    pub(crate) const fn is_side_topic_failing(&self) -> bool {
-        self.is_retriable()
-            || matches!(
-                self,
-                Self::Missing(_) | Self::NoLogin(_) | Self::Refused(_) | Self::SideCompacted(_)
-            )
+    /// Returns whether the request's other batches for this side topic would only wait in vain.
+    pub(crate) const fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::Transient(_) | Self::NoControlPlane(_) | Self::NoFreeMemory
+        )
+    }
+
+    /// Returns the fault that would stop any other copy too, or `None` if the batch is the cause.
+    pub(crate) fn fault(&self, side_topic: &Arc<str>) -> Option<Fault> {
+        let of_side_topic = |fault| Fault::SideTopic(Arc::clone(side_topic), fault);
+        Some(match self {
+            Self::Missing(_) => of_side_topic(SideTopicFault::Missing),
+            Self::SideCompacted(_) => of_side_topic(SideTopicFault::Compacted),
+            Self::NoLogin(_) | Self::Refused(_) => of_side_topic(SideTopicFault::Refused),
+            Self::Transient(_) => of_side_topic(SideTopicFault::Unavailable),
+            Self::Unread(topic) => Fault::SettingsUnread(Arc::clone(topic)),
+            Self::NoControlPlane(_) => Fault::SettingsUnread(Arc::clone(side_topic)),
+            Self::NoFreeMemory => Fault::NoMemory,
+            Self::Sequenced
+            | Self::Framed
+            | Self::Transactional
+            | Self::Compacted
+            | Self::MayBeCompacted
+            | Self::Indivisible
+            | Self::PlaceholderTooLarge
+            | Self::Unreadable
+            | Self::RestTooLarge
+            | Self::NoMemory
+            | Self::Ticket
+            | Self::TooSmall { .. } => return None,
+        })
+    }
+
+    /// Returns the error for an operator, without the words that address the producer.
+    pub(crate) fn cause(&self) -> String {
+        match self {
+            Self::Transient(reason) => format!("a copy could not be written in time ({reason})"),
+            Self::NoControlPlane(reason) => (*reason).to_owned(),
+            Self::NoFreeMemory => "there is not enough free memory to divert a batch".to_owned(),
+            Self::Unread(_) => {
+                "no broker has reported the topic's cleanup.policy to sizegate".to_owned()
+            }
+            Self::Missing(_) => "the topic does not exist".to_owned(),
+            Self::SideCompacted(_) => "the topic is compacted, and would lose records".to_owned(),
+            error => error.to_string(),
+        }
     }
 
     /// Returns the note that tells the producer about this error.
@@ -264,9 +313,12 @@ impl DivertError {
                 topic,
                 needed_bytes,
             } => (Note::SideFailed, Some(topic), Some(*needed_bytes)),
-            Self::NoLogin(_) | Self::Refused(_) | Self::SideCompacted(_) | Self::Transient(_) => {
-                (Note::SideFailed, None, None)
-            }
+            Self::NoLogin(_)
+            | Self::Refused(_)
+            | Self::SideCompacted(_)
+            | Self::Transient(_)
+            | Self::NoControlPlane(_)
+            | Self::NoFreeMemory => (Note::SideFailed, None, None),
             Self::NoMemory => (Note::Memory, None, None),
             Self::Compacted
             | Self::Unread(_)

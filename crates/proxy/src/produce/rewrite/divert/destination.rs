@@ -33,11 +33,11 @@ pub(super) async fn destination(
     if cluster.lacks_login() {
         return Err(DivertError::NoLogin(name));
     }
-    let unreachable = || DivertError::Transient("the cluster does not answer".to_owned());
+    let unreachable = || DivertError::NoControlPlane("the cluster does not answer");
     match cluster.degradation().map(|off| off.cause) {
         Some(DegradationCause::LoginFailed) => {
             let reason = "sizegate's own login has failed: see cluster.admin.sasl";
-            return Err(DivertError::Transient(reason.to_owned()));
+            return Err(DivertError::NoControlPlane(reason));
         }
         Some(_) => return Err(unreachable()),
         None => {}

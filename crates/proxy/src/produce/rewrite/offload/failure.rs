@@ -1,13 +1,14 @@
 //! The obstacles to offloading that pass, and that a producer therefore retries.
 
 use sizegate_store::Failure;
+use sizegate_telemetry::Fault;
 use sizegate_ticket::FailureClass;
 
 use crate::memory::budget::NoMemory;
 use crate::produce::rewrite::plan::Obstacle;
 
-pub(super) fn transient(code: &'static str, text: &str) -> Obstacle {
-    Obstacle::Store(Failure::new(FailureClass::Transient, code, text))
+pub(super) fn transient(fault: Fault, code: &'static str, text: &str) -> Obstacle {
+    Obstacle::NotStored(fault, Failure::new(FailureClass::Transient, code, text))
 }
 
 pub(super) fn no_memory(error: NoMemory) -> Obstacle {
@@ -15,5 +16,5 @@ pub(super) fn no_memory(error: NoMemory) -> Obstacle {
         NoMemory::NeverFits => "the batch's compression window exceeds sizegate's memory.limit",
         NoMemory::Unavailable => "timed out waiting for memory to offload the values",
     };
-    transient("NoMemory", text)
+    transient(Fault::NoMemory, "NoMemory", text)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sizegate_store::Failure;
-use sizegate_ticket::StoreKind;
+use sizegate_telemetry::Fault;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::failure::{no_memory, transient};
@@ -17,7 +17,6 @@ use crate::produce::state::{Moved, Rewrite, ToRewrite};
 /// The values to upload from one batch.
 pub(crate) struct Upload {
     pub(super) selection: Selection,
-    pub(super) store: StoreKind,
     pub(super) permit: Arc<OwnedSemaphorePermit>,
 }
 
@@ -56,17 +55,18 @@ pub(crate) async fn upload(
     });
     let uploading = claims
         .handle()
-        .offload_batch(upload.store, uploads.collect());
+        .offload_batch(selection.store, uploads.collect());
     let uploaded = tokio::time::timeout_at(deadline.into(), uploading)
         .await
         .map_err(|_| {
             transient(
+                Fault::Store(selection.store),
                 "Timeout",
                 "the upload did not finish within the client's request timeout",
             )
         })?
         .unwrap_or_else(|_| Err(Failure::stopped("the process is shutting down")))
-        .map_err(Obstacle::Store)?;
+        .map_err(|failure| Obstacle::NotStored(Fault::Store(selection.store), failure))?;
     let sizes = selection
         .values
         .claims

@@ -1,0 +1,110 @@
+//! Sums up the problems and failures of a replica, or of all replicas, in one word.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::problems::Problem;
+use super::status::StatusView;
+
+/// The state that the status line shows. Only `NotReady` affects `/readyz`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Health {
+    Ready,
+    /// Clients are served, but something is broken.
+    Degraded,
+    NotReady,
+    /// The replica did not answer.
+    Unknown,
+}
+
+impl Health {
+    /// Returns the health of this replica.
+    pub(super) fn of(status: &StatusView, problems: &[Problem]) -> Self {
+        let is_broken = problems.iter().any(|it| it.is_urgent)
+            || status.failures.iter().any(|it| it.is_failing);
+        Self::new(status.why_not_ready.is_empty(), is_broken)
+    }
+
+    /// Returns the health of an entry in the list of replicas.
+    fn of_replica(replica: &Value) -> Self {
+        let Some(why_not_ready) = replica.get("why_not_ready").and_then(Value::as_array) else {
+            return Self::Unknown;
+        };
+        let has = |list: &str, flag: &str| {
+            let rows = replica.get(list).and_then(Value::as_array);
+            rows.into_iter()
+                .flatten()
+                .any(|row| row.get(flag) == Some(&Value::Bool(true)))
+        };
+        let is_broken = has("problems", "is_urgent") || has("failures", "is_failing");
+        Self::new(why_not_ready.is_empty(), is_broken)
+    }
+
+    const fn new(is_ready: bool, is_broken: bool) -> Self {
+        match (is_ready, is_broken) {
+            (false, _) => Self::NotReady,
+            (true, true) => Self::Degraded,
+            (true, false) => Self::Ready,
+        }
+    }
+}
+
+/// Gives each replica in a merged status its health. A ready status becomes degraded unless all of
+/// them are ready.
+pub(super) fn add_replicas_health(status: &mut Value) {
+    let mut are_all_ready = true;
+    let replicas = status.get_mut("replicas").and_then(Value::as_array_mut);
+    for replica in replicas.into_iter().flatten() {
+        let health = Health::of_replica(replica);
+        are_all_ready &= health == Health::Ready;
+        if let Value::Object(fields) = replica {
+            fields.insert("health".to_owned(), json!(health));
+        }
+    }
+    if !are_all_ready
+        && let Some(health) = status.get_mut("health")
+        && *health == json!(Health::Ready)
+    {
+        *health = json!(Health::Degraded);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_that_is_not_known_to_be_ready_degrades_the_whole() {
+        for (peer, expected) in [
+            (
+                json!({"why_not_ready": [], "problems": [{"is_urgent": false}]}),
+                ["ready", "ready"],
+            ),
+            (
+                json!({"why_not_ready": [], "failures": [{"is_failing": false}]}),
+                ["ready", "ready"],
+            ),
+            (
+                json!({"why_not_ready": [], "problems": [{"is_urgent": true}]}),
+                ["degraded", "degraded"],
+            ),
+            (
+                json!({"why_not_ready": [], "failures": [{"is_failing": true}]}),
+                ["degraded", "degraded"],
+            ),
+            (
+                json!({"why_not_ready": ["draining"]}),
+                ["not_ready", "degraded"],
+            ),
+            (json!({"error": "timed out"}), ["unknown", "degraded"]),
+        ] {
+            let mut status = json!({"health": "ready", "replicas": [peer]});
+            add_replicas_health(&mut status);
+            assert_eq!(
+                [&status["replicas"][0]["health"], &status["health"]],
+                expected
+            );
+        }
+    }
+}
