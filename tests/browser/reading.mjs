@@ -11,7 +11,7 @@ const cards = (page) => page.getByRole("article");
 const heading = (page, name) => page.getByRole("heading", { level: 1, name, exact: true });
 const inView = (page, name) => page.getByRole("main").getByRole("link", { name, exact: true }).first();
 
-/** Causes refusals while the list is below the screen, and waits until it has the last of them. */
+/** Causes refusals while the list is below the screen, and waits until it has the last one. */
 async function refuseMore(page, times, clientId) {
   await page.evaluate(() => scrollTo(0, 0));
   assert.ok(!await produce(strict, Array(times).fill(70_000), clientId));

@@ -55,14 +55,13 @@ impl Outage {
         } = self;
         if answer.passes == Some(false) {
             answer.verdict = format!(
-                "{} The record also needs {subject}. {report}",
+                "{} A failure would stop the record too. {report}",
                 answer.verdict
             );
             return;
         }
         answer.passes = None;
-        answer.verdict =
-            format!("The record may be refused now, because it needs {subject}. {report}");
+        answer.verdict = format!("The record may be refused now. {report}");
         answer.unseen.push(UnreadFact {
             what: format!("whether the failure of {subject} has ended"),
             grant: None,

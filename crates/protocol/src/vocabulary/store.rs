@@ -5,7 +5,8 @@
 pub enum StoreKind {
     /// `claim_check.store`, whose objects may expire by age.
     Age,
-    /// `claim_check.reference_store`, whose objects are kept for as long as a ticket references them.
+    /// `claim_check.reference_store`, whose objects are kept for as long as a ticket references
+    /// them.
     Reference,
 }
 

@@ -1,4 +1,5 @@
-//! Breaks and repairs one part at a time while the page is open. The checks are in `tests/browser/parts.mjs`.
+//! Breaks and repairs one part at a time while the page is open. The checks are in
+//! `tests/browser/parts.mjs`.
 
 use std::fs;
 use std::path::Path;
@@ -56,7 +57,8 @@ fn scan(sizegate: &Sizegate, topic: &str) -> i16 {
     send(&mut scanner, topic, &[200_000])[0]
 }
 
-/// Runs `explain --proxy` for the value that [`scan`] sends, and returns its exit code and its text on one line.
+/// Runs `explain --proxy` for the value that [`scan`] sends. Returns its exit code, and its text on
+/// one line.
 fn explain(sizegate: &Sizegate, topic: &str) -> (i32, String) {
     let line = format!(
         "explain {topic} --value-bytes 200000 --client librdkafka --proxy http://{}",
@@ -72,7 +74,7 @@ fn wait_until_healthy(sizegate: &Sizegate) {
     });
 }
 
-/// Returns a configuration that offloads these topics. `more` continues the section `claim_check`.
+/// Returns a configuration that offloads these topics, with `more` keys in `claim_check`.
 fn offloading(store: &Path, more: &str, topics: &str) -> String {
     format!(
         "claim_check: {{store: 'file://{}', {more}, keys: [{{id: k1, secret: '{}'}}]}}\n\
@@ -159,10 +161,7 @@ fn a_broken_reference_store_stays_failing_while_the_main_store_takes_writes() {
     assert_eq!(scan(&sizegate, &brief), 0);
     let (code, text) = explain(&sizegate, &kept);
     assert_eq!(code, 2, "{text}");
-    assert!(
-        text.contains("seconds ago") || text.contains("second ago"),
-        "{text}"
-    );
+    assert!(text.contains("Last failure: "), "{text}");
     let (code, text) = explain(&sizegate, &brief);
     assert_eq!(code, 0, "{text}");
     assert!(!text.contains("failing"), "{text}");

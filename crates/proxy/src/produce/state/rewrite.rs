@@ -251,7 +251,7 @@ impl DivertError {
         self.is_transient() || matches!(self, Self::Unread(_))
     }
 
-    /// Returns whether the request's other batches for this side topic would only wait in vain.
+    /// Returns whether the request's other batches for this side topic would fail in the same way.
     pub(crate) const fn is_transient(&self) -> bool {
         matches!(
             self,
