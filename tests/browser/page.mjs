@@ -79,7 +79,7 @@ await run({
 
   "blocked and refused topics come first, with a bar, a share and a source for every gate": async (open) => {
     const page = await open();
-    assert.equal(await page.getByRole("row").nth(1).getByRole("link").innerText(), deposits);
+    assert.equal(await page.getByRole("row").nth(1).locator("a.name").innerText(), deposits);
     const alerted = new Set(await page.locator(".groups > li > strong > a").allInnerTexts());
     assert.ok(alerted.has(topic));
     assert.deepEqual((await page.locator("tbody .name").allInnerTexts()).slice(1, alerted.size + 1), [...alerted]);
