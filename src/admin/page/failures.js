@@ -67,7 +67,7 @@ function headline(rows) {
   const age = ago((Date.now() - Math.max(...rows.map((row) => Date.parse(row.last_at)))) / 1000);
   return [
     el("strong", {}, `${titleOf(first)}. `),
-    "Cause: ", prose(`${first.cause}. Last failure: ${age}. ${first.is_failing ? sentence(first.advice) : ""}`),
+    first.is_failing ? "Cause: " : "The error was: ", prose(`${first.cause}. Last failure: ${age}. ${first.is_failing ? sentence(first.advice) : ""}`),
   ];
 }
 
