@@ -3,7 +3,7 @@
 //! Invariant: unknown metrics are ignored; series that differ only in other labels (replicas: `instance`, `pod`) are
 //! combined, in the buckets that all of them have.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::text::first_chars;
@@ -71,6 +71,52 @@ pub(crate) struct Histogram {
     pub at_most: BTreeMap<u64, f64>,
     /// The total count (`le="+Inf"`).
     pub count: f64,
+    pub largest: Largest,
+}
+
+/// The largest size in a histogram.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Largest {
+    /// Only its bucket is known.
+    #[default]
+    Unknown,
+    Exact(u64),
+}
+
+impl Histogram {
+    /// Returns the lowest bound that covers `count` sizes.
+    pub(super) fn bound_for(&self, count: f64) -> Option<u64> {
+        let mut bounds = self.at_most.iter();
+        let (bytes, _) = bounds.find(|(_, at_most)| **at_most >= count)?;
+        Some(*bytes)
+    }
+
+    /// Returns the largest size, or else its bucket's bound, if there is one.
+    pub(super) fn largest_bytes(&self) -> Option<u64> {
+        match self.largest {
+            Largest::Exact(bytes) => Some(bytes),
+            Largest::Unknown if self.count > 0.0 => self.bound_for(self.count),
+            Largest::Unknown => None,
+        }
+    }
+
+    /// Returns whether a size is known to be above `bytes`.
+    pub(super) fn exceeds(&self, bytes: u64) -> bool {
+        match self.largest {
+            Largest::Exact(largest_bytes) => largest_bytes > bytes,
+            Largest::Unknown => {
+                let bucket = self.at_most.range(bytes..).next();
+                bucket.is_some_and(|(_, at_most)| *at_most < self.count)
+            }
+        }
+    }
+}
+
+/// A family member and one of its main topics.
+pub(super) struct FamilyLink {
+    pub member: String,
+    pub main: String,
+    pub is_declared: bool,
 }
 
 /// The error for a line that cannot be parsed.
@@ -215,13 +261,18 @@ pub(super) fn has_skipped_measurements(text: &str) -> bool {
 }
 
 /// Lists each family member with its main topic.
-pub(super) fn family_pairs(text: &str) -> impl Iterator<Item = (String, String)> {
-    let lines = text
-        .lines()
-        .filter(|line| line.starts_with("sizegate_family_aligned{"));
-    lines
-        .filter_map(|line| sample_by(line, "member", "main"))
-        .map(|sample| (sample.topic, sample.label))
+pub(super) fn family_links(text: &str) -> Vec<FamilyLink> {
+    let samples = |start: &'static str| {
+        let lines = text.lines().filter(move |line| line.starts_with(start));
+        lines.filter_map(|line| sample_by(line, "member", "main"))
+    };
+    let detected = BTreeSet::from_iter(samples("sizegate_family_detected{").map(|it| it.topic));
+    let links = samples("sizegate_family_aligned{").map(|sample| FamilyLink {
+        is_declared: !detected.contains(&sample.topic),
+        member: sample.topic,
+        main: sample.label,
+    });
+    links.collect()
 }
 
 impl MeasuredTopic {
@@ -354,7 +405,8 @@ go_goroutines 12
             topics["orders"].record,
             Histogram {
                 at_most: [(256, 8.0)].into(),
-                count: 9.0
+                count: 9.0,
+                ..Histogram::default()
             }
         );
         assert_eq!(topics["a\"}\\ \n"].batch.at_most, [(1_048_576, 1.0)].into());
@@ -371,6 +423,7 @@ sizegate_record_bytes_bucket{pod="b",topic="t",le="+Inf"} 10"#;
         let expected = Histogram {
             at_most: [(1024, 20.0)].into(),
             count: 20.0,
+            ..Histogram::default()
         };
         assert_eq!(read(text).unwrap()["t"].record, expected);
     }

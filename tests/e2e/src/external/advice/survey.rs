@@ -1,8 +1,10 @@
 //! Tests `scan` and `suggest` with patterns, and `check --cluster` for a policy of several teams.
 
 mod companies;
+mod floors;
 
 use serde_json::{Value, json};
+use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::command::{self, CommandOutput};
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
@@ -64,13 +66,17 @@ fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
         command::sizegate_without_config(&["suggest", "--from", &from, "--topic", pattern])
     };
     for pattern in [&glob, &regex] {
+        let mut exempt = vec![changelog.name.clone()];
+        if *pattern == glob {
+            exempt.extend(["-changelog", "-repartition"].map(|ending| format!("{glob}{ending}")));
+        }
         for output in [run(kafka, &["scan", pattern], ""), suggest(pattern)] {
             assert_eq!(output.code, 0, "{output:?}");
             let rules = rules(&output.out);
             assert_eq!(rules.as_array().unwrap().len(), 2, "{rules}");
             assert_eq!(
                 (&rules[0]["action"], &rules[0]["topics"]),
-                (&json!("observe"), &json!([changelog.name]))
+                (&json!("observe"), &json!(exempt))
             );
             let family = format!(
                 "{{main: {:?}, dead_letter: [{:?}]}}",
@@ -82,13 +88,13 @@ fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
             );
             assert_eq!(
                 (&rules[1]["topics"], &rules[1]["limits"]["record_bytes"]),
-                (&json!([pattern]), &json!("512KiB")),
+                (&json!([pattern]), &json!("950KiB")),
                 "{output:?}"
             );
             let enforcing =
                 Sizegate::start(kafka, &output.out[output.out.find("\nrules:").unwrap()..]);
             assert_eq!(traffic(&enforcing.bootstrap()), [0; 3]);
-            assert_eq!(send(&enforcing.bootstrap(), &busy, &[600_000]), 10);
+            assert_eq!(send(&enforcing.bootstrap(), &busy, &[975_000]), 10);
         }
     }
     let unmatched = format!("{prefix}none*");
@@ -102,6 +108,49 @@ fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
         );
     }
     assert_eq!(run(kafka, &["scan", "/(/"], "").code, 64);
+}
+
+#[test]
+fn a_topic_that_ends_in_errors_is_a_main_topic_if_it_has_a_member_and_is_not_declared() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let suffixes = [
+        "tasks",
+        "tasks-errors",
+        "tasks-errors-dlq",
+        "jobs",
+        "jobs-errors",
+    ];
+    let (prefix, [tasks, errors, dlq, jobs, member]) = team(kafka, suffixes);
+    let sizegate = Sizegate::start(kafka, "inspection: {decode: always}");
+    for topic in [&tasks, &errors, &dlq, &jobs, &member] {
+        assert_eq!(send(&sizegate.bootstrap(), topic, &[100]), 0);
+    }
+    let glob = format!("{prefix}*");
+    let from = format!("http://{}", sizegate.admin());
+    let suggested =
+        command::sizegate_without_config(&["suggest", "--from", &from, "--topic", &glob]);
+    let family = |main: &Topic, member: &Topic| {
+        format!(
+            "{{main: {:?}, dead_letter: [{:?}]}}",
+            main.name, member.name
+        )
+    };
+    for output in [run(kafka, &["scan", &glob], "").out, suggested.out] {
+        assert_eq!(output.matches("{main: ").count(), 2, "{output}");
+        assert!(output.contains(&family(&errors, &dlq)), "{output}");
+        assert!(output.contains(&family(&jobs, &member)), "{output}");
+        let enforcing = Sizegate::start(kafka, &output[output.find("\nrules:").unwrap()..]);
+        let records = batch([Record::filled(2_000_000)]).codec(Codec::Zstd);
+        let parts = [Part::new(&errors, records.build())];
+        let refused = Connection::open(enforcing.bootstrap()).produce(9, -1, &parts);
+        assert!(
+            format!("{refused:?}").contains("source=rule"),
+            "{refused:?}"
+        );
+    }
+    let declared = format!("families: {{members: [{}]}}", family(&tasks, &errors));
+    let output = run(kafka, &["scan", &glob], &declared).out;
+    assert!(!output.contains(&family(&errors, &dlq)), "{output}");
 }
 
 #[test]
@@ -210,6 +259,30 @@ fn a_ticket_counts_with_its_values_size() {
             (scanned.code, row),
             (code, format!("{} at least 5,000,000 {verdict}", topic.name))
         );
+    }
+    let named = run(kafka, &["scan", &topic.name], "");
+    let line = "largest offloaded value: 5,000,000 bytes";
+    assert!(named.out.contains(line), "{named:?}");
+    let json = run(kafka, &["scan", &topic.name, "--output", "json"], "").json();
+    assert_eq!(json["topics"][0]["largest_offloaded_bytes"], 5_000_000);
+}
+
+#[test]
+fn check_warns_of_values_beyond_librdkafkas_limit_only_if_a_rule_offloads_them() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let folder = crate::external::claim::offload::Folder::new();
+    for (maximum, expected) in [
+        ("100000000", None),
+        ("100000001", Some("offload.max_bytes admits")),
+        ("none", Some("listener.frame_bytes admits")),
+    ] {
+        let yaml = folder.yaml(&format!(", max_bytes: {maximum}"));
+        let yaml = yaml.replace("['*']", "[absent]");
+        let json = run(kafka, &["check", "--cluster", "--output", "json"], &yaml).json();
+        let advice = json["advice"].as_array().unwrap().iter();
+        let mut advice = advice.map(|text| text.as_str().unwrap());
+        let warning = advice.find_map(|text| text.split_once(" offloaded values of up to"));
+        assert_eq!(warning.map(|(start, _)| start), expected, "{json}");
     }
 }
 
