@@ -57,7 +57,7 @@ fn view(failure: &Failure, shared: &Shared, config: &Config) -> FailureView {
         title: title(failure, &name),
         name,
         cause: failure.cause.clone(),
-        advice: advice(&failure.fault, &shared.commands.sizegate_arguments()),
+        advice: advice(&failure.fault, shared.commands.sizegate_arguments()),
         is_failing: failure.state == State::Failing,
         is_write: failure.is_write(),
         operation: None,
