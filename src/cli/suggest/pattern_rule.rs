@@ -104,7 +104,7 @@ impl<'a> PatternRule<'a> {
         };
         Some(format!(
             "The largest measured record has {at_most}{bytes} bytes, in {}. A topic gets a tight \
-             limit if you also name it in the command.",
+             limit if you also name it in the command, next to the pattern.",
             one_line(topic)
         ))
     }
@@ -122,8 +122,8 @@ impl<'a> PatternRule<'a> {
             count => format!(" and {}", counted(count as u64, "other topic")),
         };
         Some(format!(
-            "A tighter limit is enforced for {first}{others}. To keep it, put its rule before \
-             this one."
+            "A tighter limit is enforced for {first}{others}. Only a topic's first rule applies, so \
+             to keep that limit, put its rule before this one, under a different name."
         ))
     }
 
@@ -141,7 +141,7 @@ fn largest(topics: &[LimitedTopic<'_>], need: impl Fn(&Needs) -> u64) -> Option<
     let bytes = need(&topic.needs);
     (bytes > 0).then(|| Entry {
         bytes,
-        reason: format!("as for {}", one_line(topic.name)),
+        reason: format!("for the sizes measured in {}", one_line(topic.name)),
     })
 }
 

@@ -161,7 +161,7 @@ pub(super) fn batch_warning(topic: &str) -> String {
     format!(
         "{} has batches above the suggested record_bytes. If a Java producer up to 4.1 has a \
          batch.size above that limit, an oversized record fails its whole batch \
-         (docs/reference/clients.md#known-problems).",
+         (docs/reference/clients.md#after-a-refusal).",
         one_line(topic)
     )
 }
