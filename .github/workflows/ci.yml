@@ -39,22 +39,7 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends zstd
           rustup component add clippy rustfmt
-      - uses: actions/setup-java@v5
-        with: {distribution: temurin, java-version: 25}
-      - uses: stCarolas/setup-maven@v5
-        with: {maven-version: 3.10.3}
-      - uses: actions/setup-python@v6
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: tests/clients/go/go.mod
-          cache: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 26
-      # The scripts take pinned builds of ShellCheck, cargo-deny and cargo-machete from conda-forge.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
+      - uses: ./.github/actions/set-up
       - uses: Swatinem/rust-cache@v2
         with:
           shared-key: ci-${{ matrix.stage }}

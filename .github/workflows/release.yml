@@ -42,18 +42,13 @@ jobs:
           rustup default 1.100
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends buildah uidmap
+      - uses: ./.github/actions/set-up
       - uses: azure/setup-helm@v4
       # Image names must be in lower case.
       - run: IMAGE_REPOSITORY="ghcr.io/${GITHUB_REPOSITORY,,}" make dist
-      - uses: actions/setup-java@v5
-        with: {distribution: temurin, java-version: 25}
       # The ci workflow covers the Dockerfile and the Compose file.
       - run: sudo env "PATH=$PATH" CONTAINER_ENGINE=podman scripts/release/check-containers.sh image package
       # The chart and the sidecar example are the same on both architectures.
-      - if: runner.arch == 'X64'
-        uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
       - if: runner.arch == 'X64'
         run: sudo env "PATH=$PATH" make check-kubernetes
       - uses: actions/upload-artifact@v5

@@ -42,18 +42,7 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
           apt-get install -y --no-install-recommends zstd
-      - uses: actions/setup-java@v5
-        with: {distribution: temurin, java-version: 25}
-      - uses: stCarolas/setup-maven@v5
-        with: {maven-version: 3.10.3}
-      - uses: actions/setup-python@v6
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: tests/clients/go/go.mod
-          cache: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 26
+      - uses: ./.github/actions/set-up
       - uses: Swatinem/rust-cache@v2
         with:
           shared-key: ci-extended
