@@ -155,8 +155,9 @@ impl ErrorDetails {
 
     /// Returns whether the connection broke, so that the request may or may not have taken effect.
     pub(crate) fn is_connection_lost(&self) -> bool {
-        self.connection
-            .is_some_and(|kind| kind != HttpErrorKind::Connect)
+        self.connection.is_some_and(|kind| {
+            !matches!(kind, HttpErrorKind::Connect | HttpErrorKind::InvalidRequest)
+        })
     }
 
     /// Returns whether the store or its client lacks the requested operation.
@@ -179,6 +180,7 @@ impl ErrorDetails {
         match (self.connection, error) {
             (Some(HttpErrorKind::Timeout), _) => "Timeout",
             (Some(HttpErrorKind::Connect), _) => "NotConnected",
+            (Some(HttpErrorKind::InvalidRequest), _) => "InvalidRequest",
             (Some(_), _) => "ConnectionLost",
             (None, Error::NotFound { .. }) => "NotFound",
             (None, Error::AlreadyExists { .. }) => "AlreadyExists",
@@ -211,6 +213,10 @@ fn class(error: &Error, details: &ErrorDetails) -> FailureClass {
         // A 409 without a known error code.
         (Some(409), _) => FailureClass::Transient,
         (Some(_), _) => FailureClass::Config,
+        // The request was never sent, as with a credential that is not a valid header.
+        (None, _) if details.connection == Some(HttpErrorKind::InvalidRequest) => {
+            FailureClass::Config
+        }
         (None, _) if details.connection.is_some() => FailureClass::Transient,
         (None, Error::Generic { source, .. }) => class_of_io(source.as_ref()),
         (None, Error::JoinError { .. }) => FailureClass::Transient,
