@@ -41,7 +41,7 @@ for workers in 0 64; do
   SIZEGATE_STRESS_WORKERS=$workers step "memory limits, ${workers/#0/default} workers, seed $SIZEGATE_STRESS_SEED" \
     --test e2e -- --nocapture --test-threads 1 memory::stress::
 done
-step "commands under quotas and on narrow lines" --test e2e -- --nocapture --ignored --test-threads 5 commands::full_size::
+step "commands under quotas and on narrow lines" --test e2e -- --nocapture --ignored --test-threads 6 commands::full_size::
 step "claim check life cycle, seed $SIZEGATE_MODEL_SEED" --test e2e -- --nocapture claim::delivery::lifecycle::
 
 printf '\n== Summary\n'

@@ -82,6 +82,11 @@ impl Window {
         self.state.lock().size
     }
 
+    /// Returns whether a single request has failed for good, and none has been answered since.
+    pub fn is_down(&self) -> bool {
+        self.state.lock().is_down
+    }
+
     /// Waits until a request of this size may be sent.
     pub async fn acquire(&self, amount: u64) -> Permit<'_> {
         let _turn = self.turn.lock().await;
@@ -128,10 +133,18 @@ impl Permit<'_> {
 
     /// Reports an answer. A quick one lets the window grow, unless most of it is unused.
     pub fn answered(self) {
+        let amount = self.amount;
+        self.answered_with(amount);
+    }
+
+    /// Like [`Self::answered`], for an answer of this size. A small one proves little about the
+    /// line, so the window grows by no more than that.
+    pub fn answered_with(self, amount: u64) {
         let mut state = self.window.state.lock();
         state.is_down = false;
         if self.elapsed() < QUICK_ANSWER && state.in_flight >= state.size / 4 {
-            let size = state.size.saturating_add(self.amount.min(state.size));
+            let growth = amount.min(self.amount).min(state.size);
+            let size = state.size.saturating_add(growth);
             state.size = size.min(self.window.sizes.largest);
         }
     }
@@ -195,6 +208,15 @@ mod tests {
                 quick.remove(0).answered();
                 quick.extend(window.acquire(1).now_or_never());
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_window_grows_by_the_size_of_an_answer_and_not_of_its_request() {
+        let window = window();
+        for (answer, size) in [(0, 4), (1, 5), (100, 8)] {
+            window.acquire(3).await.answered_with(answer);
+            assert_eq!(window.size(), size);
         }
     }
 

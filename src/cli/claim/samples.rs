@@ -5,7 +5,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::future::OptionFuture;
 use sizegate_advice::findings::claims::keys::SeenTicket;
 use sizegate_cluster::{Cluster, PartitionRange, ReadError, Readers, TopicReader, concurrently};
 use sizegate_net::deadline_in;
@@ -15,7 +14,7 @@ use sizegate_protocol::text::first_chars;
 use sizegate_ticket::{
     Keys, Location, Namespace, OpenBatch, Rejection, RejectionCause, Ticket, Verifier,
 };
-use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use super::tickets::{key_id_of, mark_of};
 
@@ -32,8 +31,6 @@ const FETCH_BYTES: u32 = 256 << 10;
 /// The bytes that all unlikely topics share, and the least that one of them gets.
 pub(super) const SHARED_BYTES: u64 = 16 << 20;
 const MIN_SHARE_BYTES: u64 = 48 << 10;
-/// The number of unlikely topics that are searched at a time. Each can exceed the shared bytes by one batch.
-const MAX_SHARING_SEARCHES: usize = 8;
 const MAX_BATCH_BYTES: u32 = 16 << 20;
 /// The maximum length of a configured key id.
 const MAX_KEY_ID_CHARS: usize = 32;
@@ -56,6 +53,28 @@ pub(super) struct Samples {
     pub unsampled: u64,
 }
 
+/// The bytes that some topics may still read. Each request in flight can exceed them.
+struct Budget {
+    left_bytes: Cell<u64>,
+    spent: CancellationToken,
+}
+
+impl Budget {
+    fn new(bytes: u64) -> Self {
+        Self {
+            left_bytes: Cell::new(bytes),
+            spent: CancellationToken::new(),
+        }
+    }
+
+    fn spend(&self, bytes: u64) {
+        self.left_bytes.update(|left| left.saturating_sub(bytes));
+        if self.left_bytes.get() == 0 {
+            self.spent.cancel();
+        }
+    }
+}
+
 /// Samples topics in order until the time limit is reached: first the `likely` ones, and then `others`, which share
 /// [`SHARED_BYTES`].
 pub(super) async fn sample(
@@ -67,31 +86,25 @@ pub(super) async fn sample(
     let (readers, deadline) = (cluster.readers(), deadline_in(TIME_LIMIT));
     let share_bytes = SHARED_BYTES.checked_div(others.len() as u64);
     let share_bytes = share_bytes.unwrap_or(0).max(MIN_SHARE_BYTES);
-    let (own_bytes, shared_bytes) = (Cell::new(u64::MAX), Cell::new(SHARED_BYTES));
-    let likely = likely.iter().map(|topic| (topic, u64::MAX, &own_bytes));
-    let others = others
-        .iter()
-        .map(|topic| (topic, share_bytes, &shared_bytes));
-    let sharing = &Semaphore::new(MAX_SHARING_SEARCHES);
-    let reads = concurrently(
-        likely.chain(others),
-        async |(topic, max_bytes, left_bytes)| {
-            let sampler = Sampler {
-                topic,
-                namespace,
-                keys,
-                max_bytes,
-                left_bytes,
-                turns: (max_bytes < u64::MAX).then_some(sharing),
-            };
-            let mut read = None;
-            if tokio::time::Instant::now() < deadline && left_bytes.get() > 0 {
-                let timed = tokio::time::timeout_at(deadline, sampler.read(&readers)).await;
-                read = timed.ok().and_then(Result::transpose);
-            }
-            (topic, max_bytes == u64::MAX, read)
-        },
-    );
+    let unlimited = Budget::new(u64::MAX);
+    let shared = Budget::new(SHARED_BYTES);
+    let likely = likely.iter().map(|topic| (topic, u64::MAX, &unlimited));
+    let others = others.iter().map(|topic| (topic, share_bytes, &shared));
+    let reads = concurrently(likely.chain(others), async |(topic, max_bytes, budget)| {
+        let sampler = Sampler {
+            topic,
+            namespace,
+            keys,
+            max_bytes,
+            budget,
+        };
+        let mut read = None;
+        if tokio::time::Instant::now() < deadline && !budget.spent.is_cancelled() {
+            let timed = tokio::time::timeout_at(deadline, sampler.read(&readers)).await;
+            read = timed.ok().and_then(Result::transpose);
+        }
+        (topic, max_bytes == u64::MAX, read)
+    });
     let (mut reads, mut samples) = (pin!(reads), Samples::default());
     while let Some((topic, is_likely, read)) = reads.next().await {
         match read {
@@ -114,10 +127,7 @@ struct Sampler<'a> {
     keys: Option<(&'a Keys, &'a Verifier)>,
     /// The bytes after which no further window of this topic is searched.
     max_bytes: u64,
-    /// The bytes that this topic and others may still read.
-    left_bytes: &'a Cell<u64>,
-    /// The turns of the topics that share those bytes.
-    turns: Option<&'a Semaphore>,
+    budget: &'a Budget,
 }
 
 impl Sampler<'_> {
@@ -134,33 +144,37 @@ impl Sampler<'_> {
             .largest_batch(MAX_BATCH_BYTES)
             .retry_time(PARTITION_TIMEOUT);
         let mut found = Vec::new();
-        let ranges = reader.ranges(&reader.partitions()).await?;
-        let mut filled = ranges
-            .iter()
-            .filter(|range| !range.offsets.is_empty())
-            .peekable();
-        let _turn = OptionFuture::from(filled.peek().and(self.turns).map(Semaphore::acquire)).await;
-        if self.left_bytes.get() == 0 {
-            return Ok(None);
+        let searching = self.search_ends(&mut reader, &mut found);
+        match self.budget.spent.run_until_cancelled(searching).await {
+            None if reader.received_bytes() == 0 => Ok(None),
+            None => Ok(Some(found)),
+            Some(searched) => searched.map(|()| Some(found)),
         }
+    }
+
+    /// Adds the oldest and the newest ticket of the first partitions that have records.
+    async fn search_ends(
+        &self,
+        reader: &mut TopicReader,
+        found: &mut Vec<Sample>,
+    ) -> Result<(), ReadError> {
+        let ranges = reader.ranges(&reader.partitions()).await?;
+        let filled = ranges.iter().filter(|range| !range.offsets.is_empty());
         for range in filled.take(MAX_PARTITIONS) {
             let ([_, widest], mut head) = (WINDOWS, range.clone());
             head.offsets.end = head
                 .offsets
                 .end
                 .min(head.offsets.start.saturating_add(widest));
-            found.extend(self.search(&mut reader, head, true).await?);
+            found.extend(self.search(reader, head, true).await?);
             for window in WINDOWS {
-                if let Some(newest) = self
-                    .search(&mut reader, range.newest(window), false)
-                    .await?
-                {
+                if let Some(newest) = self.search(reader, range.newest(window), false).await? {
                     found.push(newest);
                     break;
                 }
             }
         }
-        Ok(Some(found))
+        Ok(())
     }
 
     /// Returns the first or the last ticket in a range of offsets.
@@ -172,7 +186,7 @@ impl Sampler<'_> {
     ) -> Result<Option<Sample>, ReadError> {
         let (partition, start) = (range.partition, range.offsets.start);
         let before_bytes = reader.received_bytes();
-        if before_bytes >= self.max_bytes || self.left_bytes.get() == 0 {
+        if before_bytes >= self.max_bytes || self.budget.spent.is_cancelled() {
             return Ok(None);
         }
         let mut scan = reader.scan([range], MAX_BATCH_BYTES.into());
@@ -201,7 +215,7 @@ impl Sampler<'_> {
         }
         drop(scan);
         let read_bytes = reader.received_bytes().saturating_sub(before_bytes);
-        (self.left_bytes).update(|bytes| bytes.saturating_sub(read_bytes));
+        self.budget.spend(read_bytes);
         Ok(found)
     }
 

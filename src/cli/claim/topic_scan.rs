@@ -1,6 +1,7 @@
 //! Reads every record of some topics, for the commands that search for the references to objects.
 
 use std::cell::RefCell;
+use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
 use memchr::memmem::Finder;
@@ -14,6 +15,10 @@ use super::tickets::MAX_DECODED_BATCH_BYTES;
 
 /// An upper bound on the length of an object key, which consists of a cluster id, a topic name, a date and a digest.
 const MAX_KEY_BYTES: usize = 1024;
+
+/// The wait for a turn after which a topic's ends are read again. Its records may be copied and
+/// deleted at any time, so a recent end finds more of the copies.
+const MAX_AGE_OF_ENDS: Duration = Duration::from_secs(1);
 
 /// A record that has a value.
 pub(super) struct ScannedRecord<'a> {
@@ -91,7 +96,14 @@ async fn scan_topic(
         )));
     }
     reader.await_replication(&partitions).await?;
-    let ranges = reader.ranges(&partitions).await?;
+    let mut ranges = reader.ranges(&partitions).await?;
+    if ranges.iter().any(|range| !range.offsets.is_empty()) {
+        let read_at = Instant::now();
+        reader.take_turn().await;
+        if read_at.elapsed() > MAX_AGE_OF_ENDS {
+            ranges = reader.ranges(&partitions).await?;
+        }
+    }
     let (mut scan, mut unreadable_batches) = (reader.scan(ranges, MAX_DECODED_BATCH_BYTES), 0u64);
     while let Some(batch) = scan.next().await? {
         match &batch.opened {

@@ -18,7 +18,7 @@ const LOG_APPEND_TIME: i16 = 0x08;
 const FIRST_BATCH_BYTES: u32 = 64 << 10;
 
 /// A digest of the fields that identify a record.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::cli) struct Identity([u8; 32]);
 
 impl Identity {
@@ -92,7 +92,7 @@ impl<'a> Origin<'a> {
     }
 
     /// Returns the topic's id, or nil on a cluster without topic ids.
-    pub(in crate::cli) const fn topic_id(&self) -> Uuid {
+    pub(in crate::cli) fn topic_id(&self) -> Uuid {
         self.reader.topic_id()
     }
 

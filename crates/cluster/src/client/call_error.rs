@@ -12,10 +12,10 @@ use sizegate_protocol::wire::{Malformed, MalformedReason};
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// The connection could not be opened. The message names the broker and the failed step.
-    #[error("{0}")]
+    #[error("{0}{limits}", limits = if is_reset(.0) { LIMITS_HINT } else { "" })]
     Connect(io::Error),
     /// The connection broke.
-    #[error("{peer}, {api:?}: {source}")]
+    #[error("{peer}, {api:?}: {source}{}", if is_reset(.source) { limits_hint(*.api) } else { "" })]
     Io {
         /// The broker.
         peer: HostPort,
@@ -25,7 +25,7 @@ pub enum CallError {
         source: io::Error,
     },
     /// The broker closed the connection instead of answering.
-    #[error("{peer} closed the connection instead of answering {api:?}{hint}")]
+    #[error("{peer} closed the connection instead of answering {api:?}{hint}{}", limits_hint(*.api))]
     Closed {
         /// The broker.
         peer: HostPort,
@@ -102,6 +102,23 @@ fn join_errors(errors: &[CallError]) -> String {
         texts.push(format!("and {more} more"));
     }
     texts.join("; ")
+}
+
+/// The limits for which a broker closes a new connection without a word.
+const LIMITS_HINT: &str = " (a broker also closes new connections above its max.connections.per.ip \
+                           or the quota connection_creation_rate)";
+
+/// Returns the hint for a connection that has ended at this request, if it is the first one.
+const fn limits_hint(api: ApiKey) -> &'static str {
+    match api {
+        ApiKey::ApiVersions => LIMITS_HINT,
+        _ => "",
+    }
+}
+
+fn is_reset(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), ConnectionReset | BrokenPipe | UnexpectedEof)
 }
 
 /// Returns the likely cause if a peer does not offer an API. Every broker offers Metadata.

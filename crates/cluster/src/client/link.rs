@@ -43,6 +43,8 @@ pub struct Link {
     rejections: Option<Arc<Rejections>>,
     /// The generation in which the control plane began to open this link.
     pub(crate) generation: Generation,
+    /// The cluster id in the latest Metadata response, once there has been one.
+    cluster_id: Option<Option<Arc<str>>>,
 }
 
 impl Link {
@@ -59,6 +61,7 @@ impl Link {
             reauthenticate_at: None,
             rejections: None,
             generation: Generation::default(),
+            cluster_id: None,
         };
         link.authenticate(deadline).await?;
         Ok(link)
@@ -112,8 +115,7 @@ impl Link {
     /// Sends a request and waits for its response until `deadline`. The caller must check the error codes in the
     /// response.
     ///
-    /// Only APIs whose responses can be validated are supported: SaslHandshake, SaslAuthenticate, DescribeConfigs,
-    /// DescribeAcls, IncrementalAlterConfigs, ListOffsets, InitProducerId, Produce, CreateTopics and DeleteTopics.
+    /// Only the APIs whose responses [`shape`](super::shape) can validate are supported.
     pub(crate) async fn call<R: Request>(
         &mut self,
         request: &R,
@@ -163,7 +165,10 @@ impl Link {
         let metadata = Metadata::check(body?, version)
             .map_err(|what| self.connection.malformed(api, what, ""))?;
         match responses::failure_name(metadata.error_code()) {
-            None => Ok(metadata),
+            None => {
+                self.cluster_id = Some(metadata.cluster_id().map(Arc::from));
+                Ok(metadata)
+            }
             Some(error) => Err(self.connection.refused(api, error)),
         }
     }
@@ -174,6 +179,17 @@ impl Link {
             .with_topics(Some(Vec::new()))
             .with_allow_auto_topic_creation(false);
         self.metadata(&request, deadline).await
+    }
+
+    /// Returns the id of the broker's cluster. Asks for it only if no response has had it yet.
+    pub(crate) async fn cluster_id(
+        &mut self,
+        deadline: Instant,
+    ) -> Result<Option<Arc<str>>, CallError> {
+        if self.cluster_id.is_none() {
+            self.brokers(deadline).await?;
+        }
+        Ok(self.cluster_id.clone().flatten())
     }
 
     /// Sends a Fetch request in exactly `version`, and reads the length of its response. [`Link::finish_fetch`] must follow.

@@ -114,7 +114,13 @@ impl<'a> MetadataTopic<'a> {
     /// Returns each partition with the id of its leader, which is negative if there is none.
     pub(crate) fn leaders(&self) -> impl Iterator<Item = (i32, i32)> + use<'a> {
         self.each_partition()
-            .map(|partition| (partition.index, partition.leader_id))
+            .map(|partition| (partition.index, partition.leader.id))
+    }
+
+    /// Returns each partition with its leader.
+    pub(crate) fn leaders_with_epochs(&self) -> impl Iterator<Item = (i32, Leader)> + use<'a> {
+        self.each_partition()
+            .map(|partition| (partition.index, partition.leader))
     }
 
     /// Returns the number of replicas that every partition has. One that is being reassigned has more.
@@ -279,19 +285,30 @@ fn read_topic<'a>(r: &mut Reader<'a>, version: i16) -> Result<MetadataTopic<'a>,
     })
 }
 
+/// The leader of a partition.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Leader {
+    /// The broker's id, which is negative if the partition has no leader.
+    pub(crate) id: i32,
+    /// The leader epoch, which is negative before version 7.
+    pub(crate) epoch: i32,
+}
+
 struct MetadataPartition {
     index: i32,
-    leader_id: i32,
+    leader: Leader,
     replicas: u64,
 }
 
 fn read_partition(r: &mut Reader<'_>, version: i16) -> Result<MetadataPartition, Malformed> {
     let flexible = version >= METADATA_FLEXIBLE;
     r.int16("error_code")?;
-    let (index, leader_id) = (r.int32("partition_index")?, r.int32("leader_id")?);
-    if version >= 7 {
-        r.int32("leader_epoch")?;
-    }
+    let index = r.int32("partition_index")?;
+    let id = r.int32("leader_id")?;
+    let epoch = match version {
+        7.. => r.int32("leader_epoch")?,
+        _ => -1,
+    };
     let mut count_nodes = |field| {
         let count = r.count(flexible, field)?.unwrap_or(0);
         r.take(count.saturating_mul(4), field).map(|_| count as u64)
@@ -304,7 +321,7 @@ fn read_partition(r: &mut Reader<'_>, version: i16) -> Result<MetadataPartition,
     skip_tags(r, flexible, "partition")?;
     Ok(MetadataPartition {
         index,
-        leader_id,
+        leader: Leader { id, epoch },
         replicas,
     })
 }

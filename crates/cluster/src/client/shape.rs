@@ -233,6 +233,30 @@ const SHAPES: &[Shape] = &[
             ),
         ],
     },
+    // Version 2 is the first with `current_leader_epoch`.
+    Shape {
+        api: ApiKey::OffsetForLeaderEpoch,
+        versions: (2, 4),
+        first_flexible: 4,
+        fields: &[
+            field("throttle_time_ms", FieldType::Fixed(4)),
+            field(
+                "topics",
+                FieldType::Array(&[
+                    field("topic", FieldType::Text),
+                    field(
+                        "partitions",
+                        FieldType::Array(&[
+                            field("error_code", FieldType::Fixed(2)),
+                            field("partition", FieldType::Fixed(4)),
+                            field("leader_epoch", FieldType::Fixed(4)),
+                            field("end_offset", FieldType::Fixed(8)),
+                        ]),
+                    ),
+                ]),
+            ),
+        ],
+    },
     Shape {
         api: ApiKey::IncrementalAlterConfigs,
         versions: (0, 1),

@@ -67,7 +67,7 @@ impl ControlPlane {
         // Only the proxy follows the cluster's id, so a command has to ask.
         let id = match self.identity.id() {
             Some(id) => Some(id),
-            None => link.brokers(deadline).await?.cluster_id().map(Arc::from),
+            None => link.cluster_id(deadline).await?,
         };
         // Redpanda stores a batch that is larger than a segment.
         if id.is_some_and(|id| id.starts_with("redpanda.")) {

@@ -5,16 +5,13 @@
 //! * The position passes an offset only if its batch was returned or the broker reports it as deleted ([`Batches::deleted`]).
 //!   An empty response never ends a partition.
 //! * Reading ahead only adds batches. Any failure is ignored, and is met again when its partition is the current one.
-//! * A large batch waits in the socket until it may be held, so that it is downloaded once.
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::time::Duration;
+use std::pin::pin;
 
-use futures_util::future::{join, join_all};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{ApiKey, FetchRequest};
-use sizegate_net::deadline_in;
+use futures_util::future::{Either, join_all, maybe_done, select};
+use kafka_protocol::messages::fetch_request::FetchPartition;
 use sizegate_protocol::count::Count as _;
 use sizegate_protocol::error_code::OFFSET_OUT_OF_RANGE;
 use sizegate_protocol::wire::api::STORED_RECORDS_CLIENT_ID;
@@ -22,21 +19,17 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::cursor::Cursor;
+use super::fetches::{FetchAnswer, FetchQuestion};
 use super::plan::{Fetch, Sizes, plan};
-use super::readers::settle;
-use super::response::{FETCH_VERSIONS, FetchedPartition, FetchedTopic};
+use super::response::{FetchedPartition, FetchedTopic};
 use super::{
-    AttemptError, CONSUMER, INITIAL_BACKOFF, PartitionRange, Position, ReadError, Retries,
-    StoredBatch, TopicReader,
+    AttemptError, INITIAL_BACKOFF, PartitionRange, Position, ReadError, Retries, StoredBatch,
+    TopicReader,
 };
-use crate::timeouts::REQUEST_TIMEOUT;
 
-/// The allowance for the parts of a Fetch response other than the records.
-const ENVELOPE_BYTES: u32 = 64 << 10;
-/// The size of a batch that every reader may hold, whatever its share is: the brokers' default limit.
+/// The size of a batch that every reader may hold, whatever its share is: the brokers' default
+/// limit.
 const ORDINARY_BATCH_BYTES: u32 = 1 << 20;
-/// `max_wait_ms` of a Fetch. The requested data exists, so the broker normally does not wait.
-const MAX_WAIT_MS: i32 = 500;
 
 /// A cursor over the batches of some partitions.
 pub struct Batches<'a> {
@@ -46,21 +39,41 @@ pub struct Batches<'a> {
     deleted: u64,
     /// The size of the largest batch in this reader's latest response.
     batch_bytes: Option<u32>,
+    /// The size of the records that the latest round of requests has returned.
+    round_bytes: u32,
+    company: Company,
     /// Held from a response that is larger than a fetch until the next request.
     large_batch: Option<OwnedSemaphorePermit>,
 }
 
-/// A response, with the permission to hold it if it is larger than a fetch.
-type Response = (FetchedTopic, Option<OwnedSemaphorePermit>);
+type Asked = Result<FetchAnswer, AttemptError>;
+
+/// The number of topics that may share the next request. It falls whenever they leave no room for
+/// the current partition.
+#[derive(Clone, Copy)]
+enum Company {
+    Many,
+    Few,
+    Alone,
+}
+
+impl Company {
+    const fn fewer(self) -> Self {
+        match self {
+            Self::Many => Self::Few,
+            Self::Few | Self::Alone => Self::Alone,
+        }
+    }
+}
 
 /// The kind of a successful or recoverable Fetch response.
-enum FetchAnswer {
+enum Outcome {
     InRange,
     Throttled,
     OutOfRange,
 }
 
-impl FetchAnswer {
+impl Outcome {
     /// Explains why responses of this kind have no records, although the log had some before the offset `end`.
     fn describe_idle(&self, end: i64) -> String {
         match self {
@@ -86,6 +99,8 @@ impl TopicReader {
             reader: self,
             deleted: 0,
             batch_bytes: None,
+            round_bytes: 0,
+            company: Company::Many,
             large_batch: None,
         }
     }
@@ -98,14 +113,14 @@ impl Batches<'_> {
     /// # Errors
     /// See [`ReadError`].
     pub async fn next(&mut self) -> Result<Option<StoredBatch>, ReadError> {
-        let (mut idle_since, mut answered) = (Instant::now(), None::<(_, FetchAnswer)>);
+        let (mut idle_since, mut answered) = (Instant::now(), None::<(_, Outcome)>);
         while let Some(cursor) = self.cursors.front_mut() {
             if let Some(batch) = cursor.pop() {
                 return Ok(Some(batch));
             }
             let Range { start, end } = cursor.offsets;
             let position = (cursor.partition, start);
-            if let Some((_, FetchAnswer::Throttled)) = answered {
+            if let Some((_, Outcome::Throttled)) = answered {
                 // The other readers use the same quota.
                 idle_since = idle_since.max(self.reader.readers.latest_records().at);
             }
@@ -150,32 +165,37 @@ impl Batches<'_> {
     }
 
     /// Fetches the current partition from `offset`, and retries transient failures.
-    async fn fetch(&mut self, partition: i32, offset: i64) -> Result<FetchAnswer, ReadError> {
+    async fn fetch(&mut self, partition: i32, offset: i64) -> Result<Outcome, ReadError> {
+        self.reader.take_turn().await;
         let mut retries = Retries::start();
         loop {
             self.large_batch = None;
             let error = match self.attempt().await {
-                Ok(response) => match response.partition(partition) {
+                Ok(answer) => match answer.fetched.partition(partition) {
                     fetched if fetched.error_code != 0 => AttemptError::Code(fetched.error_code),
+                    fetched if fetched.is_left_out() && !answer.was_first => {
+                        self.company = self.company.fewer();
+                        continue;
+                    }
                     fetched => {
                         self.keep(&fetched, partition, offset)?;
-                        return Ok(if response.throttle_time.is_zero() {
-                            FetchAnswer::InRange
+                        self.large_batch = answer.large_batch;
+                        return Ok(if answer.is_throttled {
+                            Outcome::Throttled
                         } else {
-                            FetchAnswer::Throttled
+                            Outcome::InRange
                         });
                     }
                 },
                 Err(error) => error,
             };
-            self.large_batch = None;
             match error {
                 AttemptError::Code(OFFSET_OUT_OF_RANGE) => {
                     self.skip_to_log_start(partition).await?;
-                    return Ok(FetchAnswer::OutOfRange);
+                    return Ok(Outcome::OutOfRange);
                 }
                 // The batch may be another partition's.
-                AttemptError::Call(error) if error.is_too_long() && self.stop_reading_ahead() => {}
+                AttemptError::Call(it) if it.error.is_too_long() && self.stop_reading_ahead() => {}
                 error => {
                     let reader = &mut *self.reader;
                     (reader.recover(&mut retries, partition, Some(offset), error)).await?;
@@ -200,6 +220,7 @@ impl Batches<'_> {
                 .batch_bytes
                 .insert(u32::try_from(bytes).unwrap_or(u32::MAX));
             self.reader.readers.note_records(bytes);
+            self.company = Company::Many;
         }
         if let Some(cursor) = self.cursors.front_mut() {
             cursor.buffered = batches;
@@ -214,61 +235,67 @@ impl Batches<'_> {
         unread.map(|cursor| cursor.ahead_bytes = Some(0)).count() > 0
     }
 
-    /// Sends one round of requests, and keeps what they have read ahead. Returns the response for the current partition.
-    async fn attempt(&mut self) -> Result<FetchedTopic, AttemptError> {
-        let (reader, readers) = (&*self.reader, self.reader.readers.clone());
-        let share_bytes = readers
-            .share_bytes()
-            .min(reader.response_bytes)
-            .min(reader.max_batch_bytes);
-        let permit = readers.admit(share_bytes).await;
+    /// Asks one round of questions, and keeps what they have read ahead. Returns the answer for the
+    /// current partition.
+    async fn attempt(&mut self) -> Asked {
+        let reader = &*self.reader;
+        let readers = &reader.readers;
         let sizes = Sizes {
-            share_bytes,
+            share_bytes: readers
+                .share_bytes()
+                .min(reader.response_bytes)
+                .min(reader.max_batch_bytes),
             batch_bytes: self
                 .batch_bytes
                 .unwrap_or_else(|| readers.latest_records().batch_bytes),
         };
         let (own, others) = plan(&self.cursors, |partition| reader.leader(partition), sizes);
-        let sent = Vec::from_iter(others.iter().map(|fetch| self.send(fetch, sizes)));
-        let (response, responses) = join(self.send(&own, sizes), join_all(sent)).await;
+        let (answer, answers) = self.ask_round(&own, &others, sizes).await;
 
-        let answers = responses.iter().chain([&response]).flatten();
-        let throttle_time = answers.map(|(it, _)| it.throttle_time).max();
-        match throttle_time.filter(|time| *time > Duration::ZERO) {
-            Some(time) => permit.throttled(time.min(reader.patience)),
-            None => settle(
-                permit,
-                response.as_ref().err().and_then(AttemptError::call_error),
-            ),
+        self.round_bytes = 0;
+        for (fetch, answer) in others.iter().zip(&answers) {
+            self.keep_ahead(fetch, answer.as_ref().ok());
         }
-        for (fetch, response) in others.iter().zip(&responses) {
-            self.keep_ahead(fetch, response.as_ref().ok());
-        }
-        let response = response?;
-        self.keep_ahead(&own, Some(&response));
-        self.large_batch = response.1;
-        Ok(response.0)
+        let answer = answer?;
+        self.keep_ahead(&own, Some(&answer));
+        Ok(answer)
     }
 
-    /// Keeps what a request has read of later partitions. After a failure, they are not read ahead any more.
-    fn keep_ahead(&mut self, fetch: &Fetch, response: Option<&Response>) {
-        let bytes = response.map_or(0, |(response, _)| response.bytes);
+    /// Asks all questions at once. If the current partition has a large batch, the others' answers
+    /// are not awaited, because they may be queued behind a request that waits for its permission.
+    async fn ask_round(&self, own: &Fetch, others: &[Fetch], sizes: Sizes) -> (Asked, Vec<Asked>) {
+        let ahead = Vec::from_iter(others.iter().map(|fetch| self.ask(fetch, sizes)));
+        let mut ahead = pin!(maybe_done(join_all(ahead)));
+        let answer = match select(pin!(self.ask(own, sizes)), ahead.as_mut()).await {
+            Either::Left((answer, _)) => answer,
+            Either::Right(((), own)) => own.await,
+        };
+        if !answer.as_ref().is_ok_and(|it| it.large_batch.is_some()) {
+            ahead.as_mut().await;
+        }
+        (answer, ahead.take_output().unwrap_or_default())
+    }
+
+    /// Keeps what a question has read of later partitions. After a failure, they are not read ahead
+    /// any more.
+    fn keep_ahead(&mut self, fetch: &Fetch, answer: Option<&FetchAnswer>) {
+        let bytes = answer.map_or(0, |answer| answer.fetched.records_bytes());
         self.reader.received_bytes.increase_by(bytes as u64);
-        for (nth, index) in fetch
-            .cursors
-            .iter()
-            .enumerate()
-            .filter(|(_, index)| **index > 0)
-        {
-            let Some(cursor) = self.cursors.get_mut(*index) else {
-                continue;
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.round_bytes = self.round_bytes.saturating_add(bytes);
+        for (nth, index) in fetch.cursors.iter().enumerate() {
+            let cursor = match self.cursors.get_mut(*index) {
+                Some(cursor) if *index > 0 => cursor,
+                _ => continue,
             };
-            match response {
+            match answer {
                 None => cursor.ahead_bytes = Some(0),
-                Some((response, None)) if response.throttle_time.is_zero() => {
-                    let fetched = response.partition(cursor.partition);
-                    // The first partition had the whole response to itself.
-                    if nth == 0 || fetched.error_code != 0 || fetched.records_bytes() > 0 {
+                Some(answer) if answer.large_batch.is_none() => {
+                    let fetched = answer.fetched.partition(cursor.partition);
+                    // Asking again helps unless the partition had the whole response to itself.
+                    // Kafka's throttled responses are empty whatever the partition has.
+                    let had_all_room = nth == 0 && answer.was_first && !answer.is_throttled;
+                    if had_all_room || !fetched.is_left_out() {
                         cursor.keep_ahead(&fetched);
                     }
                 }
@@ -277,56 +304,60 @@ impl Batches<'_> {
         }
     }
 
-    async fn send(&self, fetch: &Fetch, sizes: Sizes) -> Result<Response, AttemptError> {
-        let (reader, is_current) = (&*self.reader, fetch.cursors.first() == Some(&0));
+    async fn ask(&self, fetch: &Fetch, sizes: Sizes) -> Asked {
+        let reader = &*self.reader;
+        let fetches = reader.readers.fetches(reader.address(fetch.leader)?);
+        let question = self.question(fetch, sizes);
+        let is_current = question.is_current;
+        let mut answer = fetches.ask(question).await.map_err(AttemptError::Call)?;
+        // Holding the permission for a later partition would block the current one's large batch.
+        if !is_current && answer.large_batch.take().is_some() {
+            answer.fetched = FetchedTopic::default();
+        }
+        Ok(answer)
+    }
+
+    fn question(&self, fetch: &Fetch, sizes: Sizes) -> FetchQuestion {
+        let reader = &*self.reader;
+        let is_current = fetch.cursors.first() == Some(&0);
+        let partition_bytes = reader.fetch_bytes.min(fetch.max_bytes);
         let cursors = fetch.cursors.iter().filter_map(|at| self.cursors.get(*at));
-        let partitions = Vec::from_iter(cursors.map(|cursor| {
+        let partitions = Vec::from_iter(cursors.clone().map(|cursor| {
             FetchPartition::default()
                 .with_partition(cursor.partition)
                 .with_current_leader_epoch(-1)
                 .with_fetch_offset(cursor.offsets.start)
-                .with_partition_max_bytes(reader.fetch_bytes.min(fetch.max_bytes).cast_signed())
+                .with_partition_max_bytes(partition_bytes.cast_signed())
         }));
-        let topic = FetchTopic::default()
-            .with_topic(reader.topic_name())
-            .with_partitions(partitions);
-        let request = FetchRequest::default()
-            .with_replica_id(CONSUMER)
-            .with_max_wait_ms(if is_current { MAX_WAIT_MS } else { 0 })
-            .with_min_bytes(1)
-            .with_max_bytes(fetch.max_bytes.cast_signed())
-            .with_session_id(0)
-            .with_session_epoch(-1)
-            .with_topics(vec![topic]);
-        let usual_bytes = sizes
-            .share_bytes
-            .max(ORDINARY_BATCH_BYTES)
-            .min(reader.max_batch_bytes);
-        let max_bytes = if is_current {
-            reader.max_batch_bytes
-        } else {
-            usual_bytes
+        let all_bytes = partition_bytes.saturating_mul(partitions.len() as u32);
+        let max_bytes = fetch.max_bytes.min(all_bytes);
+        let remaining_bytes = cursors.map(Cursor::remaining_bytes).max().unwrap_or(0);
+        let known_bytes = remaining_bytes.max(self.round_bytes.into());
+        let known_bytes = known_bytes.min(max_bytes.into()) as u32;
+        // Only the first partition of a request gets a batch that exceeds its limit.
+        let has_large_batches = self.batch_bytes > Some(partition_bytes);
+        let expected_bytes = match self.company {
+            _ if has_large_batches => None,
+            Company::Many => Some(known_bytes),
+            Company::Few => Some(known_bytes.max(sizes.share_bytes / 8)),
+            Company::Alone => None,
         };
-        let [usual_bytes, max_bytes] =
-            [usual_bytes, max_bytes].map(|it| it.saturating_add(ENVELOPE_BYTES));
-        let mut link = reader.link(fetch.leader).await?;
-        // Without a common version, the link reports the error.
-        let mut versions = FETCH_VERSIONS.rev();
-        let version = versions.find(|version| link.supports(ApiKey::Fetch, *version));
-        let version = version.unwrap_or(*FETCH_VERSIONS.end());
-        let announced =
-            link.start_fetch(&request, version, max_bytes, deadline_in(REQUEST_TIMEOUT));
-        let announced = announced.await.map_err(AttemptError::Call)?;
-        let mut large_batch = None;
-        if announced.bytes > usual_bytes {
-            large_batch = reader.readers.admit_large_batch().await;
+        let usual_batch_bytes = sizes.share_bytes.max(ORDINARY_BATCH_BYTES);
+        let usual_batch_bytes = usual_batch_bytes.min(reader.max_batch_bytes);
+        FetchQuestion {
+            topic: reader.topic.clone(),
+            partitions,
+            max_bytes,
+            expected_bytes,
+            usual_batch_bytes,
+            max_batch_bytes: if is_current {
+                reader.max_batch_bytes
+            } else {
+                usual_batch_bytes
+            },
+            is_current,
+            max_pause: reader.patience,
         }
-        let response = link.finish_fetch(announced, usual_bytes, |body| {
-            FetchedTopic::read(body, version)
-        });
-        let response = response.await.map_err(AttemptError::Call)?;
-        reader.readers.release(link);
-        Ok((response, large_batch))
     }
 
     /// Handles `OFFSET_OUT_OF_RANGE` by skipping to the log's current start.

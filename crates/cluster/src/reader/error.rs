@@ -1,5 +1,7 @@
 //! The errors of a topic reader.
 
+use std::sync::Arc;
+
 use crate::client::call_error::CallError;
 
 /// The reason why stored records cannot be read.
@@ -37,5 +39,5 @@ pub enum ReadError {
     },
     /// No broker responded, or a response violated the protocol.
     #[error(transparent)]
-    Call(#[from] CallError),
+    Call(Arc<CallError>),
 }

@@ -1,23 +1,17 @@
-//! Looks up the offsets of many partitions, with one request to each leader.
+//! Looks up the offsets of many partitions, with one question to each leader.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
-use sizegate_net::deadline_in;
 use sizegate_protocol::batch::BatchHeader;
-use sizegate_protocol::error_code::UNKNOWN_TOPIC_OR_PARTITION;
 use tokio::time::{Instant, sleep};
 
-use super::readers::settle;
-use super::{AttemptError, CONSUMER, INITIAL_BACKOFF, ReadError, Retries, TopicReader};
-use crate::timeouts::REQUEST_TIMEOUT;
+use super::lookups::{LookupQuestion, MAX_PARTITIONS, Method, Wanted};
+use super::{AttemptError, INITIAL_BACKOFF, ReadError, Retries, TopicReader};
+use crate::client::responses::AUTHORIZATION_ERRORS;
 
-/// `ListOffsetsRequest.DEBUGGING_REPLICA_ID`, for which the latest offset is the log's end instead of the high watermark.
-const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
 /// The time in which healthy replicas copy a record.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -72,7 +66,7 @@ impl TopicReader {
     /// # Errors
     /// See [`ReadError`].
     pub async fn offsets(&mut self, wanted: &[(i32, Position)]) -> Result<Vec<i64>, ReadError> {
-        self.list_offsets(CONSUMER, wanted).await
+        self.look_up(Method::Consumer, wanted).await
     }
 
     /// Returns the offset of a position in one partition.
@@ -138,7 +132,7 @@ impl TopicReader {
     /// A high watermark does not advance, or see [`ReadError`].
     pub async fn await_replication(&mut self, partitions: &[i32]) -> Result<(), ReadError> {
         let wanted = each_at(partitions, Position::End);
-        let log_ends = self.list_offsets(DEBUGGING_REPLICA, &wanted).await?;
+        let log_ends = self.look_up(Method::Replica, &wanted).await?;
         let started = Instant::now();
         loop {
             let ends = self.offsets(&wanted).await?;
@@ -161,12 +155,13 @@ impl TopicReader {
     }
 
     /// Asks for the offsets that are still missing, until all are known or the first missing one fails permanently.
-    async fn list_offsets(
+    async fn look_up(
         &mut self,
-        replica: BrokerId,
+        mut method: Method,
         wanted: &[(i32, Position)],
     ) -> Result<Vec<i64>, ReadError> {
-        let (mut found, mut retries) = (HashMap::new(), Retries::start());
+        let mut found = HashMap::new();
+        let mut retries = Retries::start();
         loop {
             let mut by_leader = BTreeMap::<_, Vec<_>>::new();
             for &(partition, at) in wanted {
@@ -175,11 +170,14 @@ impl TopicReader {
                     of_leader.push((partition, at));
                 }
             }
+            let mut asked = Vec::new();
+            for (leader, wanted) in &by_leader {
+                for page in wanted.chunks(MAX_PARTITIONS) {
+                    asked.push(self.ask(*leader, method, page));
+                }
+            }
             let mut failures = BTreeMap::new();
-            let asked = by_leader
-                .iter()
-                .map(|(leader, wanted)| self.ask(*leader, replica, wanted));
-            for (partition, answer) in join_all(Vec::from_iter(asked)).await.into_iter().flatten() {
+            for (partition, answer) in join_all(asked).await.into_iter().flatten() {
                 match answer {
                     Ok(offset) => drop(found.insert(partition, offset)),
                     Err(error) => drop(failures.insert(partition, error)),
@@ -189,53 +187,51 @@ impl TopicReader {
                 let offsets = wanted.iter().filter_map(|(at, _)| found.get(at));
                 return Ok(offsets.copied().collect());
             };
-            self.recover(&mut retries, partition, None, error).await?;
+            match error {
+                // From Kafka 4.5 on, the debugging replica needs ClusterAction. The end of the
+                // current epoch is the same offset, and needs only Describe.
+                AttemptError::Code(code)
+                    if method == Method::Replica && AUTHORIZATION_ERRORS.contains(&code) =>
+                {
+                    method = Method::EpochEnd;
+                }
+                error => self.recover(&mut retries, partition, None, error).await?,
+            }
         }
     }
 
-    /// Sends one request, and returns each partition's answer. A failure of the whole request is that of its first partition.
+    /// Asks one leader, and returns each partition's answer.
     async fn ask(
         &self,
         leader: Option<i32>,
-        replica: BrokerId,
+        method: Method,
         wanted: &[(i32, Position)],
     ) -> Vec<(i32, Result<i64, AttemptError>)> {
         let partitions = wanted.iter().map(|(partition, at)| {
-            ListOffsetsPartition::default()
-                .with_partition_index(*partition)
-                .with_timestamp(at.timestamp())
+            let leader = self.layout.leaders.get(partition);
+            let wanted = Wanted {
+                timestamp: at.timestamp(),
+                leader_epoch: leader.map_or(-1, |leader| leader.epoch),
+            };
+            (*partition, wanted)
         });
-        let topic = ListOffsetsTopic::default()
-            .with_name(self.topic_name())
-            .with_partitions(partitions.collect());
-        let request = ListOffsetsRequest::default()
-            .with_replica_id(replica)
-            .with_topics(vec![topic]);
-        let response = async {
-            let mut link = self.link(leader).await?;
-            let response = link.call(&request, deadline_in(REQUEST_TIMEOUT)).await;
-            let response = response.map_err(AttemptError::Call)?;
-            self.readers.release(link);
-            Ok(response)
+        let question = LookupQuestion {
+            method,
+            topic: self.topic.clone(),
+            partitions: partitions.collect(),
         };
-        let permit = self.readers.admit(0).await;
-        let response = response.await;
-        settle(
-            permit,
-            response.as_ref().err().and_then(AttemptError::call_error),
-        );
-        let response = match response {
-            Ok(response) => response,
-            Err(error) => return Vec::from_iter(wanted.first().map(|(at, _)| (*at, Err(error)))),
+        let answers = async {
+            let lookups = self.readers.lookups(self.address(leader)?);
+            lookups.ask(question).await.map_err(AttemptError::Call)
         };
-        let parts = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let parts: HashMap<_, _> = parts.map(|part| (part.partition_index, part)).collect();
-        let answer = |partition| match parts.get(partition) {
-            Some(part) if part.error_code == 0 => Ok(part.offset),
-            Some(part) => Err(AttemptError::Code(part.error_code)),
-            None => Err(AttemptError::Code(UNKNOWN_TOPIC_OR_PARTITION)),
-        };
-        wanted.iter().map(|(at, _)| (*at, answer(at))).collect()
+        let partitions = wanted.iter().map(|(partition, _)| *partition);
+        match answers.await {
+            Ok(answers) => {
+                let answers = answers.into_iter().map(|it| it.map_err(AttemptError::Code));
+                partitions.zip(answers).collect()
+            }
+            Err(error) => partitions.map(|at| (at, Err(error.clone()))).collect(),
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use super::cursor::Cursor;
 
 /// The maximum number of partitions in one round of requests. Their entries fit into the allowance for a response's envelope.
-const MAX_PARTITIONS: usize = 512;
+pub(super) const MAX_PARTITIONS: usize = 512;
 /// The smallest part that is worth a request to another leader.
 const MIN_PART_BYTES: u32 = 128 << 10;
 

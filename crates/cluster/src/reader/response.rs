@@ -1,4 +1,4 @@
-//! Extracts the batches from the response to a Fetch of one topic, without copying the records.
+//! Extracts the batches from a Fetch response, without copying the records.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, BatchPrefix, prefix};
 use sizegate_protocol::wire::fetch_response::FetchResponseLayout;
+use sizegate_protocol::wire::produce::TopicKey;
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 
 use super::batch::StoredBatch;
@@ -15,32 +16,74 @@ use crate::client::responses::throttle_time;
 /// The versions that return record batches as they are stored (Kafka 0.11) and identify topics by name.
 pub(crate) const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
 
+/// The error code and the records of each partition of one topic.
+type Partitions = HashMap<i32, (i16, Bytes)>;
+
 /// A response.
 #[derive(Debug)]
-pub(crate) struct FetchedTopic {
+pub(crate) struct FetchResponse {
     /// The size of the response.
     pub(crate) bytes: usize,
     /// The time for which a quota delays the client's next request.
     pub(crate) throttle_time: Duration,
     error_code: i16,
-    /// The error code and the records of each partition.
-    partitions: HashMap<i32, (i16, Bytes)>,
+    topics: HashMap<Bytes, Partitions>,
 }
 
-impl FetchedTopic {
+impl FetchResponse {
     /// Parses the body of a response.
     pub(crate) fn read(body: &Bytes, version: i16) -> Result<Self, Malformed> {
         let layout = FetchResponseLayout::read_body(&mut Reader::new(body), version)?;
-        let partitions = layout.partitions.iter().map(|partition| {
-            let records = body.slice(partition.records.clone().unwrap_or_default());
-            (partition.index, (partition.error_code, records))
-        });
+        let mut topics = HashMap::<_, Partitions>::new();
+        for topic in &layout.topics {
+            let TopicKey::Name(name) = layout.topic_key(body, topic)? else {
+                continue;
+            };
+            let of_topic = topics.entry(Bytes::copy_from_slice(name)).or_default();
+            let partitions = layout.partitions.get(topic.partitions.clone());
+            for partition in partitions.unwrap_or_default() {
+                let records = body.slice(partition.records.clone().unwrap_or_default());
+                of_topic.insert(partition.index, (partition.error_code, records));
+            }
+        }
         Ok(Self {
             bytes: body.len(),
             throttle_time: throttle_time(Reader::new(body).int32("throttle_time_ms")?),
             error_code: layout.error_code,
-            partitions: partitions.collect(),
+            topics,
         })
+    }
+
+    /// Returns the results of some partitions of a topic.
+    pub(crate) fn topic(&self, name: &str, partitions: impl Iterator<Item = i32>) -> FetchedTopic {
+        let all = self.topics.get(name.as_bytes());
+        let partitions = partitions.filter_map(|at| Some((at, all?.get(&at)?.clone())));
+        FetchedTopic {
+            error_code: self.error_code,
+            partitions: partitions.collect(),
+        }
+    }
+}
+
+/// The result of fetching some partitions of one topic.
+#[derive(Debug, Default)]
+pub(crate) struct FetchedTopic {
+    error_code: i16,
+    partitions: Partitions,
+}
+
+impl FetchedTopic {
+    pub(crate) fn records_bytes(&self) -> usize {
+        let sizes = self.partitions.values().map(|(_, records)| records.len());
+        sizes.fold(0, usize::saturating_add)
+    }
+
+    /// Returns a copy that does not share the response's memory.
+    pub(crate) fn copied(mut self) -> Self {
+        for (_, records) in self.partitions.values_mut() {
+            *records = Bytes::copy_from_slice(records);
+        }
+        self
     }
 
     /// Returns one partition's result. A partition that the response omits has no records.
@@ -69,6 +112,11 @@ pub(crate) struct FetchedPartition {
 impl FetchedPartition {
     pub(crate) fn records_bytes(&self) -> usize {
         self.records.len()
+    }
+
+    /// Returns whether the partition has neither an error nor the whole of its first batch.
+    pub(crate) fn is_left_out(&self) -> bool {
+        self.error_code == 0 && matches!(prefix(&self.records), BatchPrefix::Cut)
     }
 
     /// Returns a copy that does not share the response's memory.
@@ -174,8 +222,8 @@ mod tests {
         #[test]
         fn parsing_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300), version in FETCH_VERSIONS) {
             let body = Bytes::from(bytes);
-            if let Ok(fetched) = FetchedTopic::read(&body, version) {
-                let _ = fetched.partition(0).batches(0);
+            if let Ok(fetched) = FetchResponse::read(&body, version) {
+                let _ = fetched.topic("", 0..1).partition(0).batches(0);
             }
             let _ = FetchedPartition { partition: 0, error_code: 0, records: body }.batches(0);
         }

@@ -17,6 +17,7 @@ use sizegate_test_support::stores::Server;
 use sizegate_test_support::{Record, batch};
 
 use super::site::{Output, Site};
+use super::taps::{EpochEnds, Imitation, limit_connection_rate, limit_connections};
 use crate::external::claim::deployment::{folder_of, set_modified};
 
 /// A command line, with its exit code and a part of its output for the contents of [`filled`].
@@ -271,6 +272,27 @@ fn with_quotas() {
         );
     };
     check(impose, None);
+}
+
+#[test]
+fn with_a_limit_on_connections() {
+    check(|site| limit_connections(&site.kafka, 10), None);
+}
+
+#[test]
+fn with_a_limit_on_the_rate_of_connections() {
+    check(|site| limit_connection_rate(&site.kafka, 5.0), None);
+}
+
+#[test]
+fn with_records_that_arrive_with_a_throttle_time() {
+    check(|site| site.taps.imitate(Imitation::ThrottledRecords), None);
+}
+
+#[test]
+fn with_a_broker_that_refuses_the_debugging_replica() {
+    let refusal = Imitation::RefusedReplica(EpochEnds::Real);
+    check(|site| site.taps.imitate(refusal), None);
 }
 
 #[test]

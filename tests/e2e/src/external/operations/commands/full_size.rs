@@ -79,6 +79,17 @@ fn topics_are_scanned_over_a_narrow_line() {
 }
 
 #[test]
+#[ignore = "make stress: four minutes"]
+fn many_small_topics_are_scanned_over_a_very_narrow_line() {
+    let site = Site::start(Server::Minio);
+    for topic in 0..64 {
+        site.send_values(&site.topic(&format!("plain-{topic}"), 1), 1, 3, 100_000);
+    }
+    site.broker_link.set(Condition::Throttled(100_000));
+    read(&site, "scan plain-*", 19_200_000, 0, "plain-63");
+}
+
+#[test]
 #[ignore = "make stress: needs MinIO"]
 fn large_values_are_redriven_over_a_narrow_line_and_to_a_throttling_store() {
     for condition in [Condition::Throttled(2_000_000), Condition::RateLimited(20)] {

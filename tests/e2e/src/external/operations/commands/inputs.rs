@@ -16,6 +16,7 @@ use sizegate_test_support::{
 };
 
 use super::site::{HANG_TIMEOUT, Output, Site};
+use super::taps::Imitation;
 
 #[test]
 fn a_throttled_redrive_that_is_killed_and_repeated_stores_at_most_one_record_twice() {
@@ -99,6 +100,16 @@ fn a_redrive_to_more_partitions_than_the_soft_limit_has_descriptors_finishes() {
     let limited = site.spawn_after("ulimit -Sn 64", "divert redrive logs --exceed-rule --apply");
     Output::of(limited).assert(0, "");
     assert_eq!(site.records_in(&logs, 100), 100);
+}
+
+#[test]
+fn records_that_arrive_with_a_throttle_time_are_downloaded_once() {
+    let site = Site::start(Server::S3sFs);
+    site.send_values(&site.topic("wide", 50), 50, 50, 40_000);
+    site.taps.imitate(Imitation::ThrottledRecords);
+    site.run("scan wide").assert(0, "50 batches");
+    let (_, bytes) = site.broker_link.traffic_bytes();
+    assert!((2_000_000..2_400_000).contains(&bytes), "{bytes}");
 }
 
 /// Relays to a broker with a delay, and keeps in `trips` the longest chain of requests of which each followed a response.

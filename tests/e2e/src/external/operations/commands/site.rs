@@ -17,6 +17,7 @@ use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually,
 };
 
+use super::taps::Taps;
 use crate::external::claim::deployment::{KEYS, folder_of};
 
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
@@ -70,6 +71,8 @@ pub struct Site {
     /// The commands' links to the first broker and to the bucket.
     pub broker_link: StoreLink,
     pub store_link: StoreLink,
+    /// The relay behind `broker_link`.
+    pub taps: Taps,
     dir: PathBuf,
 }
 
@@ -113,7 +116,8 @@ impl Site {
             .cluster(&login)
             .yaml(&policy(&bucket.yaml()))
             .start();
-        let broker_link = StoreLink::start(broker.rsplit_once(':').unwrap().1.parse().unwrap());
+        let taps = Taps::default();
+        let broker_link = StoreLink::start(taps.relay(&broker).port());
         let yaml = format!(
             "cluster:\n  bootstrap_servers: ['{link}']\n  broker_addresses: [{{advertised: '{broker}', connect: '{link}'}}]\n  \
              {login}\nlistener: {{bind: '{}'}}\n{}",
@@ -130,6 +134,7 @@ impl Site {
             reference,
             broker_link,
             store_link,
+            taps,
             dir,
         }
     }
@@ -232,6 +237,7 @@ impl Site {
 
     /// Starts a command after a shell statement, such as `ulimit`. `PROXY` stands for the proxy's URL.
     pub fn spawn_after(&self, statement: &str, command: &str) -> Child {
+        self.taps.next_command();
         let mut shell = Command::new("bash");
         shell.args([
             "-c",

@@ -1,0 +1,91 @@
+//! Keeps the readers' connections for their next requests.
+//!
+//! Invariant: a connection is opened only if none to its broker is idle, so a broker has no more of
+//! them than it can have requests in flight.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use sizegate_config::HostPort;
+use sizegate_net::{Window, WindowSizes, deadline_in};
+
+use crate::client::call_error::CallError;
+use crate::client::link::Link;
+use crate::control_plane::ControlPlane;
+use crate::timeouts::OPEN_TIMEOUT;
+
+/// The sizes of the window, in bytes. It admits one request at its smallest, and eight at first.
+pub(super) const WINDOW_SIZES: WindowSizes = WindowSizes {
+    smallest: 512 << 10,
+    first: 4 << 20,
+    largest: 32 << 20,
+};
+/// The maximum number of unused connections that stay open, to all brokers together.
+const MAX_IDLE_LINKS: usize = 128;
+
+/// The means to reach the brokers, and the window that paces all requests to them.
+pub(super) struct Links {
+    pub(super) control_plane: Arc<ControlPlane>,
+    pub(super) window: Window,
+    /// The unused links, least recently used first.
+    idle: Mutex<VecDeque<Link>>,
+}
+
+/// A link that one request uses.
+pub(super) struct TakenLink {
+    pub(super) link: Link,
+    /// Whether it has been idle, so that the broker may have closed it.
+    pub(super) is_reused: bool,
+}
+
+impl TakenLink {
+    pub(super) const fn new(link: Link) -> Self {
+        Self {
+            link,
+            is_reused: false,
+        }
+    }
+}
+
+impl Links {
+    pub(super) fn new(control_plane: Arc<ControlPlane>) -> Self {
+        Self {
+            control_plane,
+            window: Window::new(WINDOW_SIZES),
+            idle: Mutex::default(),
+        }
+    }
+
+    /// Takes an idle link to a broker, or opens one.
+    pub(super) async fn take(&self, peer: &HostPort) -> Result<TakenLink, CallError> {
+        if let Some(idle) = self.take_idle(peer) {
+            return Ok(idle);
+        }
+        let opening = self.control_plane.open(peer, deadline_in(OPEN_TIMEOUT));
+        opening.await.map(TakenLink::new)
+    }
+
+    pub(super) fn take_idle(&self, peer: &HostPort) -> Option<TakenLink> {
+        let mut idle = self.idle.lock();
+        let position = idle.iter().rposition(|link| link.peer() == peer)?;
+        Some(TakenLink {
+            link: idle.remove(position)?,
+            is_reused: true,
+        })
+    }
+
+    /// Keeps a link that has answered, for another request.
+    pub(super) fn release(&self, link: Link) {
+        let mut idle = self.idle.lock();
+        idle.push_back(link);
+        if idle.len() > MAX_IDLE_LINKS {
+            idle.pop_front();
+        }
+    }
+
+    /// Closes the idle links to a broker. A failure of one usually concerns the others too.
+    pub(super) fn close_idle(&self, peer: &HostPort) {
+        self.idle.lock().retain(|link| link.peer() != peer);
+    }
+}

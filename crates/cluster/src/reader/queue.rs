@@ -1,0 +1,284 @@
+//! Merges the questions that readers ask at the same time into few requests.
+//!
+//! A reader asks about its own topic and retries on its own, so it does not know who shares a
+//! request with it.
+//!
+//! Invariants:
+//! * An answer comes from a request that was sent after its question was asked. Nothing is cached.
+//! * A failure is conclusive only if neither other questions, other requests nor an old connection
+//!   can have caused it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
+use sizegate_net::Permit;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinSet, yield_now};
+
+use super::links::{Links, TakenLink};
+use crate::client::call_error::CallError;
+use crate::client::link::Link;
+
+/// One kind of request, which can carry the questions of several readers.
+pub(super) trait Service: Send + Sync + 'static {
+    type Question: Send + Sync;
+    type Answer: Send;
+    /// The totals of the questions that a request has so far.
+    type Group: Default + Send + Sync;
+
+    /// The maximum number of requests in flight, each of which has a connection.
+    const MAX_IN_FLIGHT: usize;
+
+    /// Adds a question to a group if it fits. Any question fits into an empty group.
+    fn join(&self, group: &mut Self::Group, question: &Self::Question) -> bool;
+
+    /// Returns the size of the records that a group asks for.
+    fn fetch_bytes(_group: &Self::Group) -> u32 {
+        0
+    }
+
+    /// Takes a link for a group's request.
+    fn link(
+        &self,
+        group: &Self::Group,
+    ) -> impl Future<Output = Result<TakenLink, CallError>> + Send;
+
+    /// Sends a group's request.
+    fn send(
+        &self,
+        link: &mut Link,
+        group: &Self::Group,
+        questions: &[Self::Question],
+    ) -> impl Future<Output = Result<Answers<Self::Answer>, CallError>> + Send;
+}
+
+/// The content of a response.
+pub(super) struct Answers<A> {
+    /// The answers, in the order of the questions.
+    pub(super) each: Vec<A>,
+    /// The size of the response, if it is a Fetch response.
+    pub(super) fetched_bytes: usize,
+    /// The time for which a quota delays the next request.
+    pub(super) throttle_time: Duration,
+}
+
+impl<A> Answers<A> {
+    pub(super) const fn without_records(each: Vec<A>) -> Self {
+        Self {
+            each,
+            fetched_bytes: 0,
+            throttle_time: Duration::ZERO,
+        }
+    }
+}
+
+/// The failure of a whole request.
+#[derive(Clone)]
+pub(super) struct Failure {
+    pub(super) error: Arc<CallError>,
+    /// Whether the question would also have failed alone. Otherwise it must be asked again.
+    pub(super) is_conclusive: bool,
+}
+
+type Reply<S> = oneshot::Sender<Result<<S as Service>::Answer, Failure>>;
+type Entry<S> = (<S as Service>::Question, Reply<S>);
+
+/// The questions for one service. A task sends them until the queue is dropped.
+pub(super) struct Queue<S: Service> {
+    entries: mpsc::UnboundedSender<Entry<S>>,
+    _task: JoinSet<()>,
+}
+
+impl<S: Service> Queue<S> {
+    pub(super) fn start(service: S, links: Arc<Links>) -> Self {
+        let (entries, asked) = mpsc::unbounded_channel();
+        let sender = Sender {
+            service,
+            links,
+            state: Mutex::new(State::Answering {
+                max_questions: usize::MAX,
+            }),
+        };
+        let mut task = JoinSet::new();
+        task.spawn(sender.run(asked));
+        Self {
+            entries,
+            _task: task,
+        }
+    }
+
+    /// Waits for the answer to a question. Dropping the future withdraws a question that has not
+    /// been sent.
+    pub(super) async fn ask(&self, question: S::Question) -> Result<S::Answer, Failure> {
+        let (reply, answer) = oneshot::channel();
+        // If the task has ended, this drops `reply`.
+        let _ = self.entries.send((question, reply));
+        answer.await.unwrap_or_else(|_| {
+            let error = std::io::Error::other("the request was not sent");
+            Err(Failure {
+                error: Arc::new(CallError::Connect(error)),
+                is_conclusive: true,
+            })
+        })
+    }
+}
+
+/// The conclusion from a service's latest requests.
+#[derive(Clone, Copy)]
+enum State {
+    /// Groups start again with one question after a failure, and double with each answer.
+    Answering { max_questions: usize },
+    /// A single question has timed out. Groups are not divided, or each would time out in turn.
+    Silent,
+}
+
+struct Sender<S> {
+    service: S,
+    links: Arc<Links>,
+    state: Mutex<State>,
+}
+
+/// The questions that have not been sent.
+struct Waiting<S: Service> {
+    asked: mpsc::UnboundedReceiver<Entry<S>>,
+    entries: VecDeque<Entry<S>>,
+}
+
+impl<S: Service> Waiting<S> {
+    /// Waits for a question, and then until no more readers are about to ask.
+    async fn gather(&mut self) -> Option<()> {
+        loop {
+            if self.entries.is_empty() {
+                self.entries.push_back(self.asked.recv().await?);
+            }
+            yield_now().await;
+            let before = self.entries.len();
+            while let Ok(entry) = self.asked.try_recv() {
+                self.entries.push_back(entry);
+            }
+            if self.entries.len() == before {
+                self.entries.retain(|(_, reply)| !reply.is_closed());
+                if !self.entries.is_empty() {
+                    return Some(());
+                }
+            }
+        }
+    }
+}
+
+impl<S: Service> Sender<S> {
+    async fn run(self, asked: mpsc::UnboundedReceiver<Entry<S>>) {
+        let sender = &self;
+        let waiting = Waiting::<S> {
+            asked,
+            entries: VecDeque::new(),
+        };
+        let groups = stream::unfold(waiting, |mut waiting| async move {
+            waiting.gather().await?;
+            Some((sender.take_group(&mut waiting.entries), waiting))
+        });
+        let send = |(group, entries)| sender.send(group, entries);
+        groups.for_each_concurrent(S::MAX_IN_FLIGHT, send).await;
+    }
+
+    /// Takes the oldest question, and the others that fit into its request.
+    fn take_group(&self, waiting: &mut VecDeque<Entry<S>>) -> (S::Group, Vec<Entry<S>>) {
+        let max_questions = match *self.state.lock() {
+            State::Answering { max_questions } => max_questions,
+            State::Silent => usize::MAX,
+        };
+        let mut group = S::Group::default();
+        let mut entries = Vec::new();
+        for entry in std::mem::take(waiting) {
+            if entries.len() < max_questions && self.service.join(&mut group, &entry.0) {
+                entries.push(entry);
+            } else {
+                waiting.push_back(entry);
+            }
+        }
+        (group, entries)
+    }
+
+    async fn send(&self, group: S::Group, entries: Vec<Entry<S>>) {
+        let (questions, replies): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
+        let window = &self.links.window;
+        let permit = window.acquire(S::fetch_bytes(&group).into()).await;
+        if replies.iter().all(oneshot::Sender::is_closed) {
+            return;
+        }
+        let failure = match self.service.link(&group).await {
+            Err(error) => settle_failure(permit, error, true),
+            Ok(mut taken) => match self.service.send(&mut taken.link, &group, &questions).await {
+                Ok(answers) => {
+                    self.links.release(taken.link);
+                    self.settle_answer(permit, &answers);
+                    for (reply, answer) in replies.into_iter().zip(answers.each) {
+                        // The reader may have been cancelled.
+                        let _ = reply.send(Ok(answer));
+                    }
+                    return;
+                }
+                Err(error) => {
+                    let is_own = self.blame(&taken, &error, questions.len());
+                    settle_failure(permit, error, is_own)
+                }
+            },
+        };
+        for reply in replies {
+            let _ = reply.send(Err(failure.clone()));
+        }
+    }
+
+    fn settle_answer(&self, permit: Permit<'_>, answers: &Answers<S::Answer>) {
+        let mut state = self.state.lock();
+        let max_questions = match *state {
+            State::Answering { max_questions } => max_questions.saturating_mul(2),
+            State::Silent => 1,
+        };
+        *state = State::Answering { max_questions };
+        if answers.throttle_time.is_zero() {
+            permit.answered_with(answers.fetched_bytes as u64);
+        } else {
+            permit.throttled(answers.throttle_time);
+        }
+    }
+
+    /// Removes a possible cause of a failed request. Returns whether none was left, so that each of
+    /// its questions would have failed alone.
+    fn blame(&self, taken: &TakenLink, error: &CallError, questions: usize) -> bool {
+        if taken.is_reused && error.is_transient() {
+            self.links.close_idle(taken.link.peer());
+            return false;
+        }
+        let mut state = self.state.lock();
+        let is_timeout = matches!(error, CallError::Timeout { .. });
+        if is_timeout && (questions == 1 || matches!(*state, State::Silent)) {
+            *state = State::Silent;
+            return true;
+        }
+        if questions > 1 {
+            *state = State::Answering { max_questions: 1 };
+        }
+        questions == 1
+    }
+}
+
+/// Reports a failure to the window. A lost connection counts as a timeout, because a broker can
+/// limit their number.
+fn settle_failure(permit: Permit<'_>, error: CallError, is_own: bool) -> Failure {
+    let mut is_conclusive = is_own;
+    if error.is_transient() {
+        permit.timed_out();
+        is_conclusive &= permit.is_conclusive();
+        if is_conclusive {
+            permit.gave_up();
+        }
+    }
+    Failure {
+        error: Arc::new(error),
+        is_conclusive,
+    }
+}
