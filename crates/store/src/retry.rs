@@ -88,7 +88,9 @@ impl RetryPolicy {
         }
     }
 
-    /// Like [`Self::run`], within a window. Only the first attempt, and those that had the store to themselves, count.
+    /// Like [`Self::run`], within a window. The first attempt and those that had the store to
+    /// themselves count, so that other requests cannot make the operation fail. Once the store has
+    /// failed another operation in that way, all attempts count.
     pub(crate) async fn run_within<T, F>(
         &self,
         window: &Window,
@@ -100,35 +102,51 @@ impl RetryPolicy {
     {
         // Without jitter, the pauses outlast a store that counts its requests by the second.
         let mut backoff = Backoff::new(self.first_pause, self.longest_pause);
-        let (mut failed, mut permit) = (0_u32, window.acquire(1).await);
+        let mut attempts = 0_u32;
+        let mut counted = 0_u32;
+        let mut permit = window.acquire(1).await;
         loop {
             let failure = match self.attempt(bytes, operation()).await {
                 Err(failure) if failure.class == FailureClass::Transient => failure,
                 answer => {
-                    permit.answered();
+                    permit.answered_with(1);
                     return answer;
                 }
             };
+            let is_first = attempts == 0;
+            attempts = attempts.saturating_add(1);
             if failure == Failure::timeout() {
                 permit.timed_out();
-            } else {
+            } else if is_first {
+                // A repeated failure may concern only this object.
                 permit.throttled(Duration::ZERO);
             }
             let is_conclusive = permit.is_conclusive();
             let mut pause = self.first_pause;
-            if is_conclusive || failed == 0 {
-                (failed, pause) = (failed.saturating_add(1), backoff.next_delay());
+            if is_conclusive || is_first {
+                counted = counted.saturating_add(1);
+                pause = backoff.next_delay();
             }
-            if !is_conclusive {
-                drop(permit);
-                sleep(pause).await;
-                permit = window.acquire(1).await;
-            } else if failed < self.attempts {
-                sleep(pause).await;
-            } else {
+            let is_last =
+                counted >= self.attempts || (window.is_down() && attempts >= self.attempts);
+            if is_conclusive && is_last {
                 permit.gave_up();
                 return Err(failure);
             }
+            if is_conclusive {
+                sleep(pause).await;
+                continue;
+            }
+            drop(permit);
+            sleep(pause).await;
+            // Operations that keep failing would otherwise overlap forever.
+            let needs_whole_window = attempts.saturating_add(1) >= self.attempts;
+            let amount = if needs_whole_window {
+                WINDOW_SIZES.largest
+            } else {
+                1
+            };
+            permit = window.acquire(amount).await;
         }
     }
 
@@ -144,5 +162,63 @@ impl RetryPolicy {
             Some(Err(_)) => Err(Failure::stopped("the operation panicked: see the log")),
             None => Err(Failure::timeout()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_util::{StreamExt as _, stream};
+    use tokio::time::Instant;
+
+    use super::*;
+
+    /// Requests 400 objects from a store that is 2 ms away, and returns those that have failed.
+    async fn request_all(is_refused: impl Fn(u32) -> bool) -> Vec<u32> {
+        let window = Window::new(WINDOW_SIZES);
+        let policy = RetryPolicy::default();
+        let request = async |object| {
+            let attempt = || async {
+                let is_refused = is_refused(object);
+                sleep(Duration::from_millis(2)).await;
+                if is_refused {
+                    return Err(Failure::new(FailureClass::Transient, "SlowDown", ""));
+                }
+                Ok(())
+            };
+            let result = policy.run_within(&window, 0, attempt).await;
+            result.err().map(|_| object)
+        };
+        let requests = stream::iter(0..400).map(request);
+        let results = requests.buffer_unordered(MAX_COMMAND_REQUESTS);
+        let results: Vec<_> = results.collect().await;
+        results.into_iter().flatten().collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn objects_that_always_fail_do_not_each_wait_for_their_own_turn() {
+        let started = Instant::now();
+        let mut failed = request_all(|object| object % 4 == 0).await;
+        failed.sort_unstable();
+        assert_eq!(failed, Vec::from_iter((0..400).step_by(4)));
+        let elapsed = started.elapsed();
+        assert!(elapsed < Duration::from_secs(20), "{elapsed:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_counts_its_requests_by_the_second_fails_no_operation() {
+        let started = Instant::now();
+        let second = Cell::new(0);
+        let requests = Cell::new(0);
+        let failed = request_all(|_| {
+            let now = started.elapsed().as_secs();
+            if second.replace(now) != now {
+                requests.set(0);
+            }
+            requests.update(|count| count + 1);
+            requests.get() > 20
+        });
+        assert_eq!(failed.await, [0; 0]);
     }
 }
