@@ -59,6 +59,17 @@ impl Attempt {
     }
 }
 
+/// The client that sent a diverted record, and the gate that diverted it. Most copies of a side
+/// topic share these.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Diversion {
+    pub client_id: String,
+    pub principal: Option<String>,
+    pub address: Option<String>,
+    pub gate: String,
+    pub limit_bytes: u64,
+}
+
 /// The description of a diverted record. Its texts are safe to print.
 pub(super) struct DivertedRecord {
     pub at: Position,
@@ -73,14 +84,10 @@ pub(super) struct DivertedRecord {
     pub produced_ms: Option<i64>,
     /// The timestamp that consumers of the side topic see, or −1 if there is none.
     pub timestamp_ms: i64,
-    pub client_id: String,
-    pub principal: Option<String>,
-    pub address: Option<String>,
-    pub refusal_id: Option<String>,
-    /// The gate that diverted the record, the size that it measured and its limit.
-    pub gate: String,
+    pub diversion: Arc<Diversion>,
+    pub refusal_id: Option<Box<str>>,
+    /// The size that the gate measured.
     pub size_bytes: u64,
-    pub limit_bytes: u64,
     /// The uncompressed size of the record without its trailer.
     pub record_bytes: u64,
     /// The values that a [`RedrivenRecord`] has in its fields of the same names.
@@ -182,13 +189,15 @@ impl<'a> StoredCopy<'a> {
             attempt: attempt.flatten(),
             produced_ms,
             timestamp_ms,
-            client_id: printable(client_id),
-            principal,
-            address,
-            refusal_id,
-            gate: printable(gate),
+            diversion: Arc::new(Diversion {
+                client_id: printable(client_id),
+                principal,
+                address,
+                gate: printable(gate),
+                limit_bytes: printable(limit).parse().ok()?,
+            }),
+            refusal_id: refusal_id.map(Box::from),
             size_bytes: printable(size).parse().ok()?,
-            limit_bytes: printable(limit).parse().ok()?,
             record_bytes: parts.record.len().saturating_sub(trailer_bytes) as u64,
         };
         Some(Self {

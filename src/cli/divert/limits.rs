@@ -83,8 +83,8 @@ pub(super) fn needed_limits(
     decoders: &mut Decoders,
 ) -> Result<Vec<NeededLimit>, String> {
     let client = comparison.policy.client_rules(Client {
-        client_id: Some(&record.client_id),
-        principal: record.principal.as_deref(),
+        client_id: Some(&record.diversion.client_id),
+        principal: record.diversion.principal.as_deref(),
         software: None,
     });
     let policy = comparison.policy.for_client(topic, &client);

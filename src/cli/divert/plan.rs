@@ -24,14 +24,14 @@ pub(super) fn plan(
     is_included: impl Fn(Withheld) -> bool,
 ) -> Vec<Status> {
     let (mut equals, mut groups) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
-    for copy in copies.iter().filter(|copy| copy.produced_ms.is_some()) {
+    for copy in with_equals(copies, history) {
         equals
             .entry((copy.sent, copy.produced_ms))
             .or_default()
             .push(copy);
         if copy.refusal_id.is_some() {
             groups
-                .entry((copy.sent, &copy.principal))
+                .entry((copy.sent, &copy.diversion.principal))
                 .or_default()
                 .push(copy);
         }
@@ -66,6 +66,19 @@ pub(super) fn plan(
         reason.map_or(Status::Waiting, |(reason, _)| Status::Withheld(reason))
     };
     copies.iter().map(status).collect()
+}
+
+/// Returns the copies that have a timestamp and may equal another record. Equal ones keep their
+/// order. Most copies are unique, and leaving them out saves the memory of their groups.
+fn with_equals<'a>(copies: &'a [DivertedRecord], history: &History) -> Vec<&'a DivertedRecord> {
+    let mut sorted = Vec::from_iter(copies.iter().filter(|copy| copy.produced_ms.is_some()));
+    sorted.sort_by(|a, b| a.sent.cmp(&b.sent));
+    let groups = sorted.chunk_by(|a, b| a.sent == b.sent);
+    let groups = groups.filter(|group| match group {
+        [only] => history.expired_equals(only) > 0,
+        _ => true,
+    });
+    groups.flatten().copied().collect()
 }
 
 fn is_from_earlier_topic(copy: &DivertedRecord, history: &History) -> bool {
@@ -108,7 +121,7 @@ fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> 
     });
     // They are also distinct within one attempt, because a retry follows an error or a new connection.
     let originals = by_sender.max(largest_group(&candidates, |copy| {
-        Some((copy.attempt?, &copy.address))
+        Some((copy.attempt?, &copy.diversion.address))
     }));
     let surplus = candidates
         .into_iter()

@@ -23,10 +23,10 @@ impl Selection {
     pub(super) fn contains(&self, record: &DivertedRecord) -> bool {
         let allows =
             |names: &[String], name: &str| names.is_empty() || names.iter().any(|one| one == name);
-        allows(&self.client_id, &record.client_id)
+        allows(&self.client_id, &record.diversion.client_id)
             && allows(
                 &self.principal,
-                record.principal.as_deref().unwrap_or_default(),
+                record.diversion.principal.as_deref().unwrap_or_default(),
             )
             && self.scope.contains(record.timestamp_ms)
     }
