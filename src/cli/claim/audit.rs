@@ -80,7 +80,15 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
         reported,
     } = suspects(comparison, &marked);
     let topics = (likely.as_slice(), others.as_slice());
-    let mut samples = sample(cluster, topics, &namespace, keys.as_ref().zip(verifier)).await;
+    let sampling = sample(cluster, topics, &namespace, keys.as_ref().zip(verifier));
+    let queues = async {
+        if !comparison.policy.has_ticket_rule() {
+            return None;
+        }
+        let queues = cluster.share_dead_letter_topics(comparison.facts).await;
+        queues.ok()
+    };
+    let (mut samples, queues) = tokio::join!(sampling, queues);
     // A topic that is unrelated to this store and these rules belongs to another deployment on the same cluster.
     samples.found.retain(
         |Sample {
@@ -104,9 +112,7 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
     audit
         .findings
         .extend(expiring::find_in_tickets(comparison, tickets));
-    if comparison.policy.has_ticket_rule()
-        && let Ok(queues) = cluster.share_dead_letter_topics(comparison.facts).await
-    {
+    if let Some(queues) = queues {
         audit.findings.extend(share_dead_letters(queues));
     }
     if let Some(keys) = &keys {

@@ -72,13 +72,7 @@ impl ClusterView<'_> {
         let mains = self.mains(issuers);
         let mut candidates = self.with_relatives(&mains);
         candidates.extend(also.iter().cloned());
-        let queues = self
-            .cluster
-            .share_dead_letter_topics(self.comparison.facts)
-            .await;
-        candidates
-            .extend(queues.map_err(|error| format!("the cluster could not be read: {error}"))?);
-        let (read, unlisted): (BTreeSet<String>, BTreeSet<String>) = candidates
+        let (mut read, unlisted): (BTreeSet<String>, BTreeSet<String>) = candidates
             .into_iter()
             .partition(|topic| self.comparison.topic(topic).is_some());
 
@@ -89,11 +83,13 @@ impl ClusterView<'_> {
             .cloned()
             .collect();
         let commands = self.comparison.commands();
-        let answers = self
-            .cluster
-            .survey(TopicSelection::Named(&requested), commands)
-            .await;
-        let answers = answers.map_err(|error| format!("the cluster could not be read: {error}"))?;
+        let cluster = self.cluster;
+        let (queues, answers) = tokio::try_join!(
+            cluster.share_dead_letter_topics(self.comparison.facts),
+            cluster.survey(TopicSelection::Named(&requested), commands)
+        )
+        .map_err(|error| format!("the cluster could not be read: {error}"))?;
+        read.extend(queues);
         let absent: BTreeSet<String> = answers.absent.iter().cloned().collect();
         // The doubt about a topic that has objects is the most useful one to show first.
         let (first, rest): (Vec<_>, Vec<_>) = unlisted

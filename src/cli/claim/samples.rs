@@ -36,6 +36,7 @@ const MAX_BATCH_BYTES: u32 = 16 << 20;
 const MAX_KEY_ID_CHARS: usize = 32;
 
 /// A sampled ticket.
+#[derive(Clone)]
 pub(super) struct Sample {
     pub seen: SeenTicket,
     pub ticket: Ticket,
@@ -121,6 +122,15 @@ pub(super) async fn sample(
     samples
 }
 
+/// The result of searching one window.
+#[derive(Default)]
+struct Searched {
+    first: Option<Sample>,
+    last: Option<Sample>,
+    /// The offset after the last batch that was searched.
+    end: Option<i64>,
+}
+
 struct Sampler<'a> {
     topic: &'a str,
     namespace: &'a Namespace,
@@ -161,14 +171,19 @@ impl Sampler<'_> {
         let ranges = reader.ranges(&reader.partitions()).await?;
         let filled = ranges.iter().filter(|range| !range.offsets.is_empty());
         for range in filled.take(MAX_PARTITIONS) {
-            let ([_, widest], mut head) = (WINDOWS, range.clone());
-            head.offsets.end = head
-                .offsets
-                .end
-                .min(head.offsets.start.saturating_add(widest));
-            found.extend(self.search(reader, head, true).await?);
+            let [_, widest] = WINDOWS;
+            let mut head = range.clone();
+            let head_end = head.offsets.start.saturating_add(widest);
+            head.offsets.end = head.offsets.end.min(head_end);
+            let oldest = self.search(reader, head, true).await?;
+            found.extend(oldest.first);
+            if oldest.end >= Some(range.offsets.end) {
+                found.extend(oldest.last);
+                continue;
+            }
             for window in WINDOWS {
-                if let Some(newest) = self.search(reader, range.newest(window), false).await? {
+                let newest = self.search(reader, range.newest(window), false).await?;
+                if let Some(newest) = newest.last {
                     found.push(newest);
                     break;
                 }
@@ -177,35 +192,34 @@ impl Sampler<'_> {
         Ok(())
     }
 
-    /// Returns the first or the last ticket in a range of offsets.
+    /// Searches a range of offsets. With `wants_first`, it stops at the first batch with a ticket.
     async fn search(
         &self,
         reader: &mut TopicReader,
         range: PartitionRange,
         wants_first: bool,
-    ) -> Result<Option<Sample>, ReadError> {
+    ) -> Result<Searched, ReadError> {
         let (partition, start) = (range.partition, range.offsets.start);
         let before_bytes = reader.received_bytes();
         if before_bytes >= self.max_bytes || self.budget.spent.is_cancelled() {
-            return Ok(None);
+            return Ok(Searched::default());
         }
         let mut scan = reader.scan([range], MAX_BATCH_BYTES.into());
-        let (mut found, mut bytes) = (None, 0_u64);
-        while !(wants_first && found.is_some())
+        let mut found = Searched::default();
+        let mut bytes = 0_u64;
+        while !(wants_first && found.first.is_some())
             && let Some(scanned) = scan.next().await?
         {
             if let Ok(batch) = &scanned.opened {
                 let parts = batch.parts();
                 let samples = parts.filter_map(|(_, parts)| self.ticket(batch, &parts, partition));
                 // A batch may start before the log does.
-                let mut samples = samples.filter(|sample| sample.seen.offset >= start);
-                found = if wants_first {
-                    samples.next()
-                } else {
-                    samples.last()
+                for sample in samples.filter(|sample| sample.seen.offset >= start) {
+                    found.first.get_or_insert_with(|| sample.clone());
+                    found.last = Some(sample);
                 }
-                .or(found);
             }
+            found.end = Some(scanned.stored.last_offset.saturating_add(1));
             // The window ends before another batch of this size would exceed it.
             let batch_bytes = scanned.stored.bytes.len() as u64;
             bytes = bytes.saturating_add(batch_bytes);
