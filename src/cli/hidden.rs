@@ -76,14 +76,16 @@ pub(super) fn unread(topic: &str, operation: &str, commands: &Commands) -> Unrea
     }
 }
 
-/// Names each hidden member of a topic's family, whose limits would otherwise lower the topic's.
+/// Names each hidden member of these topics' families, whose limits would otherwise lower theirs.
 pub(super) async fn member_notes(
-    topic: &str,
+    topics: &[String],
     policy: &sizegate_policy::Policy,
     cluster: &Cluster,
 ) -> Result<Vec<String>, String> {
-    let family = policy.families().of_main(topic);
-    let hidden = among(family.map_or(&[], |family| &family.absent), cluster).await?;
+    let families = policy.families();
+    let families = topics.iter().filter_map(|topic| families.of_main(topic));
+    let absent = BTreeSet::from_iter(families.flat_map(|family| &family.absent).cloned());
+    let hidden = among(&Vec::from_iter(absent), cluster).await?;
     let note = |member: &String| {
         format!(
             "the family member {member} is hidden, so its limits were not checked; that needs the Describe and \

@@ -1,0 +1,69 @@
+//! Opens the topics of a scan, and finds the offsets to read.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures_util::StreamExt as _;
+use sizegate_cluster::{PartitionRange, ReadError, Readers, TopicReader, concurrently};
+
+use super::ScanArgs;
+
+/// A reader, and the offsets to read in each partition.
+type Opened = (TopicReader, Vec<PartitionRange>);
+
+/// The source of a scan's readers.
+pub(super) struct Opener<'a> {
+    args: &'a ScanArgs,
+    readers: Readers,
+    ahead: RefCell<HashMap<String, Opened>>,
+}
+
+impl<'a> Opener<'a> {
+    pub(super) fn new(args: &'a ScanArgs, readers: Readers) -> Self {
+        Self {
+            args,
+            readers,
+            ahead: RefCell::default(),
+        }
+    }
+
+    /// Opens the named topics while their limits are read, which saves round trips. A failure is
+    /// ignored, and is met again by [`Opener::open`].
+    pub(super) async fn open_ahead(&self) {
+        // A search by time can fetch, and such a reader would keep its turn while others need it.
+        if self.args.last.is_some() {
+            return;
+        }
+        let named = self.args.topic.iter().filter(|it| it.is_exact());
+        let opening = concurrently(named, async |pattern| {
+            let topic = pattern.text();
+            if let Ok(opened) = self.open(&topic).await {
+                self.ahead.borrow_mut().insert(topic, opened);
+            }
+        });
+        opening.collect::<()>().await;
+    }
+
+    pub(super) async fn open(&self, topic: &str) -> Result<Opened, ReadError> {
+        if let Some(opened) = self.ahead.borrow_mut().remove(topic) {
+            return Ok(opened);
+        }
+        let mut reader = self.readers.open(topic).await?;
+        let partitions = reader.partitions();
+        let mut ranges = match self.args.last {
+            Some(last) => reader.ranges_since(&partitions, before(last)).await?,
+            None => reader.ranges(&partitions).await?,
+        };
+        for range in &mut ranges {
+            range.offsets.start = range.offsets.start.max(self.args.from.unwrap_or(0));
+        }
+        Ok((reader, ranges))
+    }
+}
+
+fn before(time: Duration) -> i64 {
+    let then = SystemTime::now().checked_sub(time).unwrap_or(UNIX_EPOCH);
+    let since = then.duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
