@@ -58,7 +58,11 @@ enum DivertCommand {
 
 pub(super) fn run(args: DivertArgs) -> ExitCode {
     match args.command {
-        DivertCommand::List(args) => list::run(&args),
+        DivertCommand::List(args) => {
+            // Otherwise the freed Fetch responses stay resident in addition to the records.
+            super::allocator::set_thresholds(&args.common.config);
+            list::run(&args)
+        }
         DivertCommand::Redrive(args) => redrive::run(&args),
     }
 }

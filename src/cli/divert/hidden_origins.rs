@@ -1,5 +1,6 @@
 //! Finds the diverting topics that are hidden from the login, whose records could otherwise expire without a reminder.
 
+use std::collections::BTreeSet;
 use std::slice;
 
 use serde::Serialize;
@@ -31,15 +32,18 @@ impl HiddenOrigin {
         let topics = hidden::find(comparison, source.cluster).await?;
         let facts = hidden::assume_present(comparison.facts, &topics);
         let assumed = Comparison::new(comparison.config, &facts)?;
+        let side_topics = topics
+            .iter()
+            .flat_map(|topic| assumed.side_topics_of(topic));
+        let side_topics = Vec::from_iter(BTreeSet::from_iter(side_topics));
+        let unreadable = hidden::among(&side_topics, source.cluster).await?;
         let mut found = Vec::new();
         for topic in topics {
-            let side_topics = Vec::from_iter(assumed.side_topics_of(&topic));
+            let side_topics = assumed.side_topics_of(&topic);
             if side_topics.is_empty() {
                 continue;
             }
-            let is_readable = hidden::among(&side_topics, source.cluster)
-                .await?
-                .is_empty();
+            let is_readable = !unreadable.iter().any(|name| side_topics.contains(name));
             let mut records = None;
             if is_readable {
                 let read =

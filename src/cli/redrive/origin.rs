@@ -17,9 +17,10 @@ const LOG_APPEND_TIME: i16 = 0x08;
 /// The bytes that are asked of a partition to get its first batch. A larger one needs a request of its own.
 const FIRST_BATCH_BYTES: u32 = 64 << 10;
 
-/// A digest of the fields that identify a record.
+/// The first half of a digest of the fields that identify a record, which is enough to tell records
+/// apart. It is never stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::cli) struct Identity([u8; 32]);
+pub(in crate::cli) struct Identity([u8; 16]);
 
 impl Identity {
     pub(in crate::cli) fn of(fields: &[&[u8]]) -> Self {
@@ -33,7 +34,8 @@ impl Identity {
             digest.update(field.map_or(usize::MAX, <[u8]>::len).to_be_bytes());
             digest.update(field.unwrap_or_default());
         }
-        Self(digest.finalize().into())
+        let digest: [u8; 32] = digest.finalize().into();
+        Self(digest.first_chunk().copied().unwrap_or_default())
     }
 
     /// Digests further fields.
