@@ -59,9 +59,10 @@ restart_under_load() {
 }
 
 # Opens the page as the manual does, after a refusal.
+# expect_page [CURL_ARGUMENT...]
 expect_page() {
-  [[ $(get localhost:9644/) == *'<html'* ]] || fail "the page is not served"
-  [[ $(get localhost:9644/api/v1/refusals) == *'"gate"'* ]] || fail "the API shows no refusal"
+  [[ $(get "$@" localhost:9644/) == *'<html'* ]] || fail "the page is not served"
+  [[ $(get "$@" localhost:9644/api/v1/refusals) == *'"gate"'* ]] || fail "the API shows no refusal"
 }
 
 has_series() { get 127.0.0.1:9090/api/v1/query --data-urlencode "query=$1" | grep -q '"value"'; }
