@@ -26,7 +26,7 @@ from cluster import (
 )
 from relay import Relay, Traffic
 
-HEAD = ["Job", "Seconds", "Trips", "Broker requests", "Fetches", "Store requests", "MB", "CPU seconds", "Peak MiB", "Peer's time / own"]
+HEAD = ["Job", "Seconds", "Trips", "Broker connections", "Broker requests", "Fetches", "Store requests", "MB", "CPU seconds", "Peak MiB", "Peer's time / own"]
 ROUTES = "status topics topics?topic=orders-0-main sizes?topic=orders-0-main refusals refusals/recent families clients lingering fetch claims config"
 POSTS = {"explain": {"topic": "orders-0-main", "value_bytes": 20_000_000}, "diagnose": {"error": "MESSAGE_TOO_LARGE"}}
 # An API route's figures are the average of this many requests.
@@ -65,7 +65,7 @@ class Bench:
 
     def row(self, name: str, seconds: float, cpu_seconds: float, peak_kib: int, peer_seconds: float | None = None) -> None:
         traffic = self.relay.traffic
-        counts = (f"{count:,}" for count in (traffic.trips, traffic.broker_requests, traffic.fetches, traffic.store_requests))
+        counts = (f"{count:,}" for count in (traffic.trips, traffic.broker_connections, traffic.broker_requests, traffic.fetches, traffic.store_requests))
         ratio = f"{peer_seconds / seconds:.1f}" if peer_seconds else ""
         print_row([name, f"{seconds:.3f}", *counts, f"{traffic.bytes / 1e6:.1f}", f"{cpu_seconds:.3f}", f"{peak_kib / 1024:.0f}", ratio])
 

@@ -16,6 +16,7 @@ FETCH_API_KEY = b"\0\1"
 @dataclass
 class Traffic:
     trips: int = 0
+    broker_connections: int = 0
     broker_requests: int = 0
     fetches: int = 0
     store_requests: int = 0
@@ -44,6 +45,7 @@ class Relay:
 
     async def serve(self, peer: str, target: int, from_client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
         traffic, exchange = self.traffic, Exchange(self.traffic)
+        traffic.broker_connections += peer == "broker"
         depth = traffic.trips + 1
         await asyncio.sleep(self.round_trip_seconds[peer])
         traffic.trips = max(traffic.trips, depth)
