@@ -45,6 +45,7 @@ impl<'a> Opener<'a> {
         opening.collect::<()>().await;
     }
 
+    /// Opens a topic, unless that has been done ahead.
     pub(super) async fn open(&self, topic: &str) -> Result<Opened, ReadError> {
         if let Some(opened) = self.ahead.borrow_mut().remove(topic) {
             return Ok(opened);
@@ -59,6 +60,20 @@ impl<'a> Opener<'a> {
             range.offsets.start = range.offsets.start.max(self.args.from.unwrap_or(0));
         }
         Ok((reader, ranges))
+    }
+
+    /// Returns whether a topic in which the scan has read nothing may hold earlier records.
+    pub(super) async fn may_have_skipped_records(&self, topic: &str) -> bool {
+        if self.args.last.is_none() && self.args.from.is_none() {
+            return false;
+        }
+        let Ok(mut reader) = self.readers.open(topic).await else {
+            return true;
+        };
+        match reader.ranges(&reader.partitions()).await {
+            Ok(ranges) => ranges.iter().any(|range| !range.offsets.is_empty()),
+            Err(_) => true,
+        }
     }
 }
 

@@ -138,8 +138,7 @@ fn every_verb_gate_and_source_is_read_back() {
                 Gate::Record,
                 Family,
                 Some(MemberLimit::Rule("limits".into())),
-                "Give orders-dlt a rule of its own in sizegate, before any other that matches it, and set this in it: limits: \
-                 record_bytes: 2816KiB",
+                "rule for orders-dlt: limits: record_bytes: 2816KiB",
             ),
         ]
         .map(|(gate, source, member, words)| (limit(gate, source, member), words.to_owned())),
@@ -303,4 +302,28 @@ fn the_library_that_a_refusal_names_as_its_client_identifies_the_sender() {
         &of_total(Library::Sarama, Enforcement::Refused, &notes[0]),
         "Flush.MaxMessages",
     );
+}
+
+#[test]
+fn a_refusals_remedy_for_the_other_records_is_kept() {
+    for (library, note, words) in [
+        (
+            Library::Java,
+            RefusalNote::Unsplittable,
+            "set batch.size below 1000000 to deliver the other records",
+        ),
+        (
+            Library::Sarama,
+            RefusalNote::ProducerStops(false),
+            "disable its idempotence",
+        ),
+    ] {
+        let builder = || of_records(&[1_300_000, 200]).client(Some(library), None);
+        let text = builder().notes([note]).build().text;
+        assert_says(&text, words);
+        // A complete answer follows the headline.
+        let headline = diagnosed(&text).headline().replace('\n', " ");
+        assert!(headline.contains(words), "{headline}");
+        assert_eq!(diagnosed(&builder().build().text).producer_remedy, None);
+    }
 }
