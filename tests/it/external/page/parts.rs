@@ -205,6 +205,29 @@ fn the_failure_of_a_missing_side_topic_ends_with_its_creation() {
 }
 
 #[test]
+fn the_failure_of_a_compacted_side_topic_ends_with_its_compaction() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let logs = kafka.topic("logs", 1, &[]).name;
+    let side = kafka
+        .topic("side", 1, &[("cleanup.policy", "compact")])
+        .name;
+    let sizegate = Sizegate::builder(&kafka.bootstrap())
+        .cluster("admin: {refresh_interval: 1s}")
+        .yaml(&format!(
+            "rules: [{{name: logs, topics: [{logs}], limits: {{record_bytes: 64KiB}}, action: divert, divert: {{topic: {side}}}}}]"
+        ))
+        .start();
+    assert_eq!(scan(&sizegate, &logs), MESSAGE_TOO_LARGE);
+    let status = sizegate.json("/api/v1/status");
+    assert_eq!(status["health"], "degraded", "{status}");
+    assert_eq!(status["failures"][0]["name"], side, "{status}");
+
+    kafka.alter_topic_config(&side, &[("cleanup.policy", Some("delete"))]);
+    wait_until_healthy(&sizegate);
+    assert_eq!(scan(&sizegate, &logs), 0);
+}
+
+#[test]
 fn a_rejected_reload_degrades_the_status_but_not_the_readiness() {
     let mut sizegate = Sizegate::start(Kafka::shared(LATEST_KAFKA), "");
     let config = sizegate.process().dir().join("sizegate.yaml");
