@@ -72,7 +72,7 @@ pub(super) fn plan(
 /// order. Most copies are unique, and leaving them out saves the memory of their groups.
 fn with_equals<'a>(copies: &'a [DivertedRecord], history: &History) -> Vec<&'a DivertedRecord> {
     let mut sorted = Vec::from_iter(copies.iter().filter(|copy| copy.produced_ms.is_some()));
-    sorted.sort_by(|a, b| a.sent.cmp(&b.sent));
+    sorted.sort_by_key(|copy| copy.sent);
     let groups = sorted.chunk_by(|a, b| a.sent == b.sent);
     let groups = groups.filter(|group| match group {
         [only] => history.expired_equals(only) > 0,

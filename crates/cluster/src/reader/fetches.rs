@@ -89,7 +89,11 @@ impl Service for Fetches {
         let is_first = group.partitions.is_empty();
         let mut room_bytes = group.room_bytes;
         if is_first {
-            let part_bytes = self.links.window.size() / Self::MAX_IN_FLIGHT as u64;
+            let part_bytes = self
+                .links
+                .window
+                .size()
+                .div_ceil(Self::MAX_IN_FLIGHT as u64);
             room_bytes = question.max_bytes.max(part_bytes as u32);
         }
         // Only the size of the response limits the total of several partitions.
