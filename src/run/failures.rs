@@ -2,7 +2,7 @@
 //!
 //! | Part | Its failure ends when |
 //! |---|---|
-//! | A store | it takes a write, or a request of the failing operation succeeds there |
+//! | A store | it takes a write, a request of the failing operation succeeds there, or offloading ends |
 //! | A side topic | it takes a write, or the known topics disprove the cause |
 //! | A topic's settings | the control plane reads them, or finds that the topic is gone |
 //! | Memory | no batch has lacked it for [`MEMORY_QUIET_TIME`] |
@@ -100,13 +100,21 @@ impl Failure {
 pub(super) fn failures(shared: &Shared) -> Vec<Failure> {
     let policy = shared.policy.load();
     let mut writes = shared.failed_writes.list();
-    // No write will ever end the failure of a side topic that a reload has removed.
-    writes
-        .retain(|it| !matches!(&it.fault, Fault::SideTopic(name, _) if !policy.is_own_topic(name)));
+    // No write will ever end a failure of a part that a reload has stopped using.
+    writes.retain(|write| match &write.fault {
+        Fault::SideTopic(name, _) => policy.is_own_topic(name),
+        Fault::Store(_) => policy.may_offload(&write.topic).is_some(),
+        Fault::SettingsUnread(_) | Fault::NoMemory => true,
+    });
     let batches = writes
         .into_iter()
         .map(|write| Failure::of_batches(write, &shared.cluster));
-    let requests = shared.metrics.claims().failed_requests();
+    let mut requests = shared.metrics.claims().failed_requests();
+    let offloads = policy
+        .rules()
+        .iter()
+        .any(|rule| rule.offloading().is_some());
+    requests.retain(|request| offloads || request.operation != StoreOperation::Put);
     batches
         .chain(requests.into_iter().map(Failure::of_request))
         .collect()

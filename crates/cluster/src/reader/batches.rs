@@ -240,14 +240,20 @@ impl Batches<'_> {
     async fn attempt(&mut self) -> Asked {
         let reader = &*self.reader;
         let readers = &reader.readers;
+        let batch_bytes = self
+            .batch_bytes
+            .unwrap_or_else(|| readers.latest_records().batch_bytes);
+        let mut share_bytes = readers.share_bytes();
+        // A batch that exceeds its share needs a request of its own, and a broker has only a few.
+        if batch_bytes <= ORDINARY_BATCH_BYTES {
+            let next_batch_bytes = batch_bytes.saturating_add(batch_bytes / 16);
+            share_bytes = share_bytes.max(next_batch_bytes.min(ORDINARY_BATCH_BYTES));
+        }
         let sizes = Sizes {
-            share_bytes: readers
-                .share_bytes()
+            share_bytes: share_bytes
                 .min(reader.response_bytes)
                 .min(reader.max_batch_bytes),
-            batch_bytes: self
-                .batch_bytes
-                .unwrap_or_else(|| readers.latest_records().batch_bytes),
+            batch_bytes,
         };
         let (own, others) = plan(&self.cursors, |partition| reader.leader(partition), sizes);
         let (answer, answers) = self.ask_round(&own, &others, sizes).await;

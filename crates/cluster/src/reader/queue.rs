@@ -17,10 +17,15 @@ use parking_lot::Mutex;
 use sizegate_net::Permit;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, yield_now};
+use tokio::time::Instant;
 
 use super::links::{Links, TakenLink};
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
+
+/// The time from which a failed attempt to connect also counts for the questions that have waited
+/// for it. A broker that limits its connections refuses one at once, and may accept the next.
+const SLOW_CONNECT: Duration = Duration::from_secs(1);
 
 /// One kind of request, which can carry the questions of several readers.
 pub(super) trait Service: Send + Sync + 'static {
@@ -84,7 +89,12 @@ pub(super) struct Failure {
 }
 
 type Reply<S> = oneshot::Sender<Result<<S as Service>::Answer, Failure>>;
-type Entry<S> = (<S as Service>::Question, Reply<S>);
+
+struct Entry<S: Service> {
+    question: S::Question,
+    reply: Reply<S>,
+    asked_at: Instant,
+}
 
 /// The questions for one service. A task sends them until the queue is dropped.
 pub(super) struct Queue<S: Service> {
@@ -101,6 +111,7 @@ impl<S: Service> Queue<S> {
             state: Mutex::new(State::Answering {
                 max_questions: usize::MAX,
             }),
+            unreachable: Mutex::new(None),
         };
         let mut task = JoinSet::new();
         task.spawn(sender.run(asked));
@@ -115,7 +126,11 @@ impl<S: Service> Queue<S> {
     pub(super) async fn ask(&self, question: S::Question) -> Result<S::Answer, Failure> {
         let (reply, answer) = oneshot::channel();
         // If the task has ended, this drops `reply`.
-        let _ = self.entries.send((question, reply));
+        let _ = self.entries.send(Entry {
+            question,
+            reply,
+            asked_at: Instant::now(),
+        });
         answer.await.unwrap_or_else(|_| {
             let error = std::io::Error::other("the request was not sent");
             Err(Failure {
@@ -139,6 +154,8 @@ struct Sender<S> {
     service: S,
     links: Arc<Links>,
     state: Mutex<State>,
+    /// The latest slow failure to connect, and the time of its end.
+    unreachable: Mutex<Option<(Failure, Instant)>>,
 }
 
 /// The questions that have not been sent.
@@ -160,7 +177,7 @@ impl<S: Service> Waiting<S> {
                 self.entries.push_back(entry);
             }
             if self.entries.len() == before {
-                self.entries.retain(|(_, reply)| !reply.is_closed());
+                self.entries.retain(|entry| !entry.reply.is_closed());
                 if !self.entries.is_empty() {
                     return Some(());
                 }
@@ -193,7 +210,7 @@ impl<S: Service> Sender<S> {
         let mut group = S::Group::default();
         let mut entries = Vec::new();
         for entry in std::mem::take(waiting) {
-            if entries.len() < max_questions && self.service.join(&mut group, &entry.0) {
+            if entries.len() < max_questions && self.service.join(&mut group, &entry.question) {
                 entries.push(entry);
             } else {
                 waiting.push_back(entry);
@@ -203,14 +220,30 @@ impl<S: Service> Sender<S> {
     }
 
     async fn send(&self, group: S::Group, entries: Vec<Entry<S>>) {
-        let (questions, replies): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
+        let last_asked_at = entries.iter().map(|entry| entry.asked_at).max();
+        let parts = entries.into_iter().map(|it| (it.question, it.reply));
+        let (questions, replies): (Vec<_>, Vec<_>) = parts.unzip();
         let window = &self.links.window;
         let permit = window.acquire(S::fetch_bytes(&group).into()).await;
         if replies.iter().all(oneshot::Sender::is_closed) {
             return;
         }
+        // Otherwise, each waiting group would wait for a dead broker in turn.
+        let unreachable = self.unreachable.lock().clone();
+        if let Some((failure, failed_at)) = unreachable
+            && last_asked_at <= Some(failed_at)
+        {
+            return fail_all(replies, &failure);
+        }
+        let started = Instant::now();
         let failure = match self.service.link(&group).await {
-            Err(error) => settle_failure(permit, error, true),
+            Err(error) => {
+                let failure = settle_failure(permit, error, true);
+                if started.elapsed() >= SLOW_CONNECT {
+                    *self.unreachable.lock() = Some((failure.clone(), Instant::now()));
+                }
+                failure
+            }
             Ok(mut taken) => match self.service.send(&mut taken.link, &group, &questions).await {
                 Ok(answers) => {
                     self.links.release(taken.link);
@@ -227,9 +260,7 @@ impl<S: Service> Sender<S> {
                 }
             },
         };
-        for reply in replies {
-            let _ = reply.send(Err(failure.clone()));
-        }
+        fail_all(replies, &failure);
     }
 
     fn settle_answer(&self, permit: Permit<'_>, answers: &Answers<S::Answer>) {
@@ -266,6 +297,13 @@ impl<S: Service> Sender<S> {
     }
 }
 
+fn fail_all<A>(replies: Vec<oneshot::Sender<Result<A, Failure>>>, failure: &Failure) {
+    for reply in replies {
+        // The reader may have been cancelled.
+        let _ = reply.send(Err(failure.clone()));
+    }
+}
+
 /// Reports a failure to the window. A lost connection counts as a timeout, because a broker can
 /// limit their number.
 fn settle_failure(permit: Permit<'_>, error: CallError, is_own: bool) -> Failure {
@@ -280,5 +318,71 @@ fn settle_failure(permit: Permit<'_>, error: CallError, is_own: bool) -> Failure
     Failure {
         error: Arc::new(error),
         is_conclusive,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures_util::future::join_all;
+    use sizegate_config::HostPort;
+    use sizegate_net::Connector;
+
+    use super::*;
+    use crate::Cluster;
+    use crate::tests::setup::config_with;
+
+    /// A broker that fails each connection after a delay, and whose questions are never merged.
+    struct Unreachable {
+        delay: Duration,
+        attempts: Arc<AtomicUsize>,
+    }
+
+    impl Service for Unreachable {
+        type Question = ();
+        type Answer = ();
+        type Group = bool;
+
+        const MAX_IN_FLIGHT: usize = 1;
+
+        fn join(&self, has_question: &mut bool, (): &()) -> bool {
+            !std::mem::replace(has_question, true)
+        }
+
+        async fn link(&self, _: &bool) -> Result<TakenLink, CallError> {
+            self.attempts.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(self.delay).await;
+            Err(CallError::Connect(std::io::ErrorKind::TimedOut.into()))
+        }
+
+        async fn send(&self, _: &mut Link, _: &bool, _: &[()]) -> Result<Answers<()>, CallError> {
+            unreachable!("no link is opened")
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_failure_to_connect_counts_for_every_waiting_question_but_not_for_a_later_one() {
+        let config = config_with(&[HostPort {
+            host: "127.0.0.1".to_owned(),
+            port: 1,
+        }]);
+        let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());
+        for (delay, expected) in [(SLOW_CONNECT, 1), (SLOW_CONNECT / 2, 40)] {
+            let attempts = Arc::default();
+            let service = Unreachable {
+                delay,
+                attempts: Arc::clone(&attempts),
+            };
+            let links = Links::new(Arc::clone(&cluster.0.control_plane));
+            let queue = Queue::start(service, Arc::new(links));
+            let answers = join_all((0..40).map(|_| queue.ask(()))).await;
+            assert!(answers.iter().all(Result::is_err));
+            assert_eq!(attempts.load(Ordering::Relaxed), expected);
+
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            assert!(queue.ask(()).await.is_err());
+            assert_eq!(attempts.load(Ordering::Relaxed), expected + 1);
+        }
     }
 }

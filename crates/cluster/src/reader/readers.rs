@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * A reader needs a turn to fetch. Those that have one divide the window's size among themselves,
-//!   and each holds at most twice its share.
+//!   and each holds at most twice its share. A share has room for one ordinary batch.
 //! * Only one of them holds a response that exceeds both its share and an ordinary batch, and only
 //!   one a decompressed batch.
 

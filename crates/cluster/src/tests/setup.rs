@@ -95,7 +95,7 @@ pub(super) fn config_for(broker: &Broker) -> Config {
 }
 
 /// Returns a configuration with node ids 0 to 9 and a refresh every hour.
-pub(super) fn config_with(bootstrap_servers: &[HostPort]) -> Config {
+pub(crate) fn config_with(bootstrap_servers: &[HostPort]) -> Config {
     let servers: Vec<String> = bootstrap_servers.iter().map(HostPort::to_string).collect();
     let env = [
         ("CLUSTER__BOOTSTRAP_SERVERS", servers.join(",")),

@@ -228,6 +228,33 @@ fn the_failure_of_a_compacted_side_topic_ends_with_its_compaction() {
 }
 
 #[test]
+fn the_failure_of_a_store_ends_with_the_rule_that_offloads() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let topic = kafka
+        .topic("brief", 1, &[("retention.ms", "86400000")])
+        .name;
+    let folder = tempfile::tempdir().unwrap();
+    let [store, away] = ["store", "away"].map(|it| folder.path().join(it));
+    let mut sizegate = Sizegate::start(kafka, &offloading(&store, "retention: 30d", &topic));
+    assert_eq!(scan(&sizegate, &topic), 0);
+    fs::rename(&store, &away).unwrap();
+    fs::write(&store, "").unwrap();
+    assert_eq!(scan(&sizegate, &topic), NOT_ENOUGH_REPLICAS);
+    fs::remove_file(&store).unwrap();
+    fs::rename(&away, &store).unwrap();
+    assert_eq!(sizegate.json("/api/v1/status")["health"], "degraded");
+
+    let config = sizegate.process().dir().join("sizegate.yaml");
+    let offloading = fs::read_to_string(&config).unwrap();
+    let redeeming =
+        offloading.replace("action: offload, offload: {above: 32KiB}", "action: redeem");
+    fs::write(&config, redeeming).unwrap();
+    wait_until_healthy(&sizegate);
+    let (code, text) = explain(&sizegate, &topic);
+    assert!(code == 0 && !text.contains("failing"), "{text}");
+}
+
+#[test]
 fn a_rejected_reload_degrades_the_status_but_not_the_readiness() {
     let mut sizegate = Sizegate::start(Kafka::shared(LATEST_KAFKA), "");
     let config = sizegate.process().dir().join("sizegate.yaml");
