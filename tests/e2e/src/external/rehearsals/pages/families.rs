@@ -10,7 +10,7 @@ pub const DEAD_LETTERS: &str = "orders-dlt";
 
 pub fn follow(reader: &mut Reader) {
     reader.read(&Guide::read("docs/families.md"), |reader, mut step| match step.title.as_str() {
-        "Families" | "Members accept what their main topic holds" => {}
+        "Families" | "With and without a declaration" | "Members accept what their main topic holds" => {}
         "Declaring a family" => {
             reader.edit(|file| file.push_str(&step.take("yaml")));
             let checked = reader.terminal.follow(&mut step, 0);
