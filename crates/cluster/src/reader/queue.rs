@@ -326,12 +326,9 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures_util::future::join_all;
-    use sizegate_config::HostPort;
-    use sizegate_net::Connector;
 
     use super::*;
-    use crate::Cluster;
-    use crate::tests::setup::config_with;
+    use crate::testing::control_plane;
 
     /// A broker that fails each connection after a delay, and whose questions are never merged.
     struct Unreachable {
@@ -363,18 +360,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_failure_to_connect_counts_for_every_waiting_question_but_not_for_a_later_one() {
-        let config = config_with(&[HostPort {
-            host: "127.0.0.1".to_owned(),
-            port: 1,
-        }]);
-        let cluster = Cluster::new(&config, Connector::new(&config.cluster).unwrap());
         for (delay, expected) in [(SLOW_CONNECT, 1), (SLOW_CONNECT / 2, 40)] {
             let attempts = Arc::default();
             let service = Unreachable {
                 delay,
                 attempts: Arc::clone(&attempts),
             };
-            let links = Links::new(Arc::clone(&cluster.0.control_plane));
+            let links = Links::new(control_plane());
             let queue = Queue::start(service, Arc::new(links));
             let answers = join_all((0..40).map(|_| queue.ask(()))).await;
             assert!(answers.iter().all(Result::is_err));
