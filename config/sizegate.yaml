@@ -409,9 +409,9 @@ memory:
   #budget: 512MiB
   # The receive buffer of each client and broker socket. `auto` grows with `limit` from 88 KiB to 208 KiB, which it reaches
   # at 128 MiB. A connection then carries about 180 kB per round trip. From 128 MiB on, `auto` also gives a few consumers of
-  # distant brokers 6 MiB each: three, or one for each 64 MiB. Without a limit, `auto` is `system`, with which the kernel grows
-  # the buffer to as much as 32 MiB. For more such consumers or for distant producers, set `system` or a larger size. Linux
-  # caps a size at `net.core.rmem_max`, which causes a warning.
+  # brokers 0.25 ms or more away 6 MiB each: three, or one for each 64 MiB. Without a limit, `auto` is `system`, with which
+  # the kernel grows the buffer to as much as 32 MiB. For more such consumers or for distant producers, set `system` or a larger
+  # size. Linux caps a size at `net.core.rmem_max`, which causes a warning.
   socket_buffer: auto
 
 # Inspection of compressed batches.

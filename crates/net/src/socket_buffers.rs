@@ -24,6 +24,9 @@ use crate::tcp::{TcpListener, TcpStream};
 #[cfg(any(target_os = "linux", feature = "simulation"))]
 const MIN_UNSENT_BYTES: u32 = 64 * 1024;
 
+/// The most that a widened receive buffer holds.
+pub(crate) const MAX_WIDE_BYTES: usize = sizegate_config::WIDE_SOCKET_BYTES as usize;
+
 /// The length of a listener's queue of connections. The kernel reduces it to `net.core.somaxconn`.
 const BACKLOG: u32 = 4096;
 
@@ -64,8 +67,8 @@ pub(crate) async fn connect(
         return connecting.await.map(TcpStream::Simulated);
     }
     let socket = open(address, buffer_bytes)?;
-    // Without its lock, a buffer of the same size makes the handshake agree on a large window scale.
-    let unlocked = buffer.filter(|buffer| buffer.may_widen && linux::unlock(&socket));
+    let unlocked =
+        buffer.filter(|buffer| buffer.may_widen && linux::allow_widening(&socket, MAX_WIDE_BYTES));
     let stream = socket.connect(address).await?;
     if let Some(buffer) = unlocked {
         limit(&SockRef::from(&stream), buffer.bytes);
@@ -103,7 +106,7 @@ pub(crate) fn widen(tcp: &TcpStream, narrow_bytes: u64, max_bytes: usize) -> Opt
 /// Only Linux has containers whose memory limit includes sockets, so no other system needs to widen one.
 #[cfg(not(target_os = "linux"))]
 mod linux {
-    pub(super) const fn unlock<T>(_: &T) -> bool {
+    pub(super) const fn allow_widening<T>(_: &T, _: usize) -> bool {
         false
     }
 
@@ -208,7 +211,7 @@ mod tests {
         assert!(least_round_trip(&stream).unwrap() < Duration::from_secs(1));
         assert_eq!((widen(&stream, bytes, 150_000), size()), (None, 200_000));
         // Linux has the option from 5.14 on.
-        let has_option = linux::unlock(&TcpSocket::new_v4().unwrap());
+        let has_option = linux::allow_widening(&TcpSocket::new_v4().unwrap(), max_bytes);
         let widened = widen(&stream, bytes, max_bytes);
         assert_eq!(
             (widened.is_some(), size() > 2_000_000),

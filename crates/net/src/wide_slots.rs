@@ -1,19 +1,30 @@
-//! Gives a few connections to distant brokers a large receive buffer, while all others keep their bounded one.
+//! Gives a few consumers' connections a large receive buffer, while all others keep their bounded one.
+//!
+//! A connection to a distant broker takes a slot with its first large response. A near one takes a slot only after its narrow
+//! buffer has limited its rate, and only if no broker is distant, because a distant connection gains far more from it.
 //!
 //! Invariant: a connection keeps its slot until it is dropped. A window that has been offered cannot be withdrawn, so a socket
 //! that was narrowed again would drop packets, and stall for up to half a minute.
 
+mod distances;
+
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use sizegate_config::WIDE_SOCKET_BYTES;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
-use crate::socket_buffers::{least_round_trip, widen};
+pub use self::distances::Brokers;
+use self::distances::{DISTANT_ROUND_TRIP, Distances};
+use crate::connector::Connector;
+use crate::socket_buffers::{MAX_WIDE_BYTES, least_round_trip, widen};
 use crate::stream::Stream;
 
-/// The round trip from which a broker is distant. Availability zones of one region are about 2 ms apart.
-const MIN_ROUND_TRIP: Duration = Duration::from_millis(5);
+/// The round trip below which a connection needs no slot, as on loopback: a narrow buffer then carries over 700 MB/s.
+const MIN_ROUND_TRIP: Duration = Duration::from_micros(250);
+/// The size of the large responses over which a near connection's rate is measured. It spans several of a default consumer's
+/// responses, and so includes the time in which that consumer processes them.
+const SAMPLE_BYTES: u64 = 8 << 20;
 /// The part of a narrow buffer that one round trip carries, as measured in `benches/README.md`.
 const WINDOW_SHARE: f64 = 0.85;
 
@@ -23,19 +34,29 @@ pub struct WideSlots {
     free: Arc<Semaphore>,
     count: usize,
     narrow_bytes: u64,
+    distances: Distances,
     warning: Once,
 }
 
 /// The state of one connection's receive buffer.
 #[derive(Debug, Default)]
 pub enum ReceiveWindow {
-    /// It is narrow, and may still get a slot.
+    /// It is narrow, and may get a slot with its next large response.
     #[default]
     Narrow,
-    /// It stays narrow, because the broker is near or the kernel cannot widen it.
+    /// It is narrow and its broker is near, so its rate is being measured.
+    Near(Sample),
+    /// It stays narrow, because the round trip is too short to matter or the kernel cannot widen it.
     Fixed,
     /// It has a slot, and holds up to this many bytes.
     Wide(usize, OwnedSemaphorePermit),
+}
+
+/// The large responses that a connection has started to read since a point in time.
+#[derive(Debug, Clone, Copy)]
+pub struct Sample {
+    since: Instant,
+    bytes: u64,
 }
 
 impl ReceiveWindow {
@@ -43,14 +64,14 @@ impl ReceiveWindow {
     pub const fn wide_bytes(&self) -> Option<usize> {
         match self {
             Self::Wide(bytes, _) => Some(*bytes),
-            Self::Narrow | Self::Fixed => None,
+            Self::Narrow | Self::Near(_) | Self::Fixed => None,
         }
     }
 }
 
 impl WideSlots {
-    /// Creates `count` slots for sockets whose receive buffers have `narrow_bytes`.
-    pub fn new(count: u64, narrow_bytes: u64) -> Self {
+    /// Creates `count` slots for the sockets of `connector`, whose receive buffers have `narrow_bytes`.
+    pub fn new(count: u64, narrow_bytes: u64, connector: Connector) -> Self {
         let count = usize::try_from(count)
             .unwrap_or(usize::MAX)
             .min(Semaphore::MAX_PERMITS);
@@ -58,6 +79,7 @@ impl WideSlots {
             free: Arc::new(Semaphore::new(count)),
             count,
             narrow_bytes,
+            distances: Distances::new(connector),
             warning: Once::new(),
         }
     }
@@ -67,21 +89,76 @@ impl WideSlots {
         self.count.saturating_sub(self.free.available_permits())
     }
 
-    /// Widens a narrow socket if a response of `response_bytes` exceeds its buffer, its broker is distant and a slot is free.
+    /// Learns a broker's distance from a client's new connection to it.
+    pub fn on_connected(&self, node_id: i32, stream: &Stream) {
+        self.distances.note_handshake(node_id, stream);
+    }
+
+    /// Widens a narrow socket if a response of `response_bytes` exceeds its buffer and the connection qualifies for a free
+    /// slot.
     #[inline]
-    pub fn offer(&self, window: &mut ReceiveWindow, stream: &Stream, response_bytes: usize) {
-        if response_bytes as u64 > self.narrow_bytes && matches!(window, ReceiveWindow::Narrow) {
-            *window = self.claim(stream);
+    pub fn offer(
+        &self,
+        window: &mut ReceiveWindow,
+        stream: &Stream,
+        response_bytes: usize,
+        brokers: impl FnOnce() -> Brokers,
+    ) {
+        let response_bytes = response_bytes as u64;
+        if response_bytes <= self.narrow_bytes {
+            return;
+        }
+        match window {
+            ReceiveWindow::Narrow => *window = self.decide(stream, None, response_bytes, brokers),
+            ReceiveWindow::Near(sample) if sample.bytes < SAMPLE_BYTES => {
+                sample.bytes = sample.bytes.saturating_add(response_bytes);
+            }
+            ReceiveWindow::Near(sample) => {
+                *window = self.decide(stream, Some(*sample), response_bytes, brokers);
+            }
+            ReceiveWindow::Fixed | ReceiveWindow::Wide(..) => {}
         }
     }
 
+    /// Returns the next state of a narrow socket, whose complete `sample` is followed by a response of `response_bytes`.
     #[cold]
-    fn claim(&self, stream: &Stream) -> ReceiveWindow {
-        let Some(round_trip) =
-            least_round_trip(stream.tcp()).filter(|time| *time >= MIN_ROUND_TRIP)
-        else {
-            return ReceiveWindow::Fixed;
+    fn decide(
+        &self,
+        stream: &Stream,
+        sample: Option<Sample>,
+        response_bytes: u64,
+        brokers: impl FnOnce() -> Brokers,
+    ) -> ReceiveWindow {
+        let round_trip = match least_round_trip(stream.tcp()) {
+            Some(round_trip) if round_trip >= MIN_ROUND_TRIP => round_trip,
+            _ => return ReceiveWindow::Fixed,
         };
+        if round_trip >= DISTANT_ROUND_TRIP {
+            if let Some(node_id) = brokers().own {
+                self.distances.note_distant(node_id);
+            }
+            return self.claim_for_distant(stream, round_trip);
+        }
+        if sample.is_some_and(|sample| self.has_buffer_limited(sample, round_trip))
+            && self.free.available_permits() > 0
+            && self.distances.are_all_near(&brokers().live)
+            && let Ok(permit) = Arc::clone(&self.free).try_acquire_owned()
+        {
+            return self.widen(stream, permit).unwrap_or(ReceiveWindow::Fixed);
+        }
+        ReceiveWindow::Near(Sample {
+            since: Instant::now(),
+            bytes: response_bytes,
+        })
+    }
+
+    /// Returns whether the round trips that a narrow buffer needs for a sample explain at least half of its time.
+    fn has_buffer_limited(&self, sample: Sample, round_trip: Duration) -> bool {
+        let min_seconds = to_f64(sample.bytes) / self.narrow_bytes_per_second(round_trip);
+        sample.since.elapsed().as_secs_f64() <= 2.0 * min_seconds
+    }
+
+    fn claim_for_distant(&self, stream: &Stream, round_trip: Duration) -> ReceiveWindow {
         let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() else {
             let remedy = "raise the memory limit, which gives 3 slots from 128MiB on and one for each 64MiB, or set";
             self.warn(
@@ -91,30 +168,41 @@ impl WideSlots {
             );
             return ReceiveWindow::Narrow;
         };
-        let max_bytes = usize::try_from(WIDE_SOCKET_BYTES).unwrap_or(0);
-        match widen(stream.tcp(), self.narrow_bytes, max_bytes) {
-            Some(bytes) => ReceiveWindow::Wide(bytes, permit),
-            None => {
-                self.warn(
-                    round_trip,
-                    "this kernel cannot give a socket a wide slot",
-                    "use Linux 5.14 or later, or set",
-                );
-                ReceiveWindow::Fixed
-            }
-        }
+        let Some(window) = self.widen(stream, permit) else {
+            self.warn(
+                round_trip,
+                "this kernel cannot give a socket a wide slot",
+                "use Linux 5.14 or later, or set",
+            );
+            return ReceiveWindow::Fixed;
+        };
+        window
+    }
+
+    /// Grows a socket's buffer, unless the kernel cannot.
+    fn widen(&self, stream: &Stream, permit: OwnedSemaphorePermit) -> Option<ReceiveWindow> {
+        let bytes = widen(stream.tcp(), self.narrow_bytes, MAX_WIDE_BYTES)?;
+        Some(ReceiveWindow::Wide(bytes, permit))
+    }
+
+    /// Returns the highest rate that a narrow buffer allows.
+    fn narrow_bytes_per_second(&self, round_trip: Duration) -> f64 {
+        to_f64(self.narrow_bytes) * WINDOW_SHARE / round_trip.as_secs_f64()
     }
 
     fn warn(&self, round_trip: Duration, cause: &str, remedy: &str) {
-        let window_bytes =
-            f64::from(u32::try_from(self.narrow_bytes).unwrap_or(u32::MAX)) * WINDOW_SHARE;
         self.warning.call_once(|| {
             tracing::warn!(
                 "a round trip to a broker takes {} ms and {cause}, so a consumer's connection can reach only about {:.1} MB/s: \
                  {remedy} memory.socket_buffer (see docs/performance.md#socket-buffers)",
                 round_trip.as_millis(),
-                window_bytes / round_trip.as_secs_f64() / 1e6
+                self.narrow_bytes_per_second(round_trip) / 1e6
             );
         });
     }
+}
+
+/// Converts the size of a buffer or a sample, neither of which reaches 4 GiB.
+fn to_f64(bytes: u64) -> f64 {
+    f64::from(u32::try_from(bytes).unwrap_or(u32::MAX))
 }

@@ -22,6 +22,7 @@ mod distance;
 mod generated;
 mod generator;
 mod history;
+mod near_slots;
 mod network;
 mod operator;
 mod records;

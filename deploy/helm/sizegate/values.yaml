@@ -97,7 +97,7 @@ extraVolumeMounts: []
 # There is no CPU limit by default, which avoids throttling. sizegate stays within limits.memory, which defaults to
 # 768Mi, or 1280Mi with config.claim_check; see docs/performance.md#memory. The request defaults to the limit.
 # A limit also bounds the socket buffers, so that slow consumers cannot get the pod killed. A connection then carries
-# about 180 kB per round trip, except for 12 consumers of distant brokers. For more, see docs/performance.md#socket-buffers.
+# about 180 kB per round trip, except for 12 consumers that need more. For more, see docs/performance.md#socket-buffers.
 # `limits: null` removes the limit.
 resources:
   requests: {cpu: 250m}

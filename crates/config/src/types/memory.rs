@@ -92,7 +92,7 @@ pub struct MemoryPlan {
     pub pools: MemoryPools,
     /// The size of each socket's receive buffer. `None` leaves it to the kernel.
     pub socket_buffer_bytes: Option<u64>,
-    /// The number of connections to distant brokers that may have a wide buffer. `None` unless `auto` has bounded the buffers.
+    /// The number of connections to brokers that may have a wide buffer. `None` unless `auto` has bounded the buffers.
     pub wide_slots: Option<u64>,
     /// The amount by which the limit is too low for the budget.
     missing_bytes: u64,

@@ -4,9 +4,9 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use nix::sys::socket::{getsockopt, setsockopt};
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Socket, Type};
 
-use self::options::{BufferLock, LowWaterMark, TcpInfo};
+use self::options::{BufferLock, LowWaterMark, TcpInfo, WindowClamp};
 
 /// The bit of `SO_BUF_LOCK` that keeps the kernel from resizing the receive buffer.
 const RECEIVE_LOCKED: i32 = 2;
@@ -21,9 +21,16 @@ mod options {
     sockopt_impl!(BufferLock, SetOnly, libc::SOL_SOCKET, SO_BUF_LOCK, i32);
     sockopt_impl!(
         LowWaterMark,
-        SetOnly,
+        Both,
         libc::SOL_SOCKET,
         libc::SO_RCVLOWAT,
+        usize
+    );
+    sockopt_impl!(
+        WindowClamp,
+        SetOnly,
+        libc::IPPROTO_TCP,
+        libc::TCP_WINDOW_CLAMP,
         usize
     );
     // The start of `struct tcp_info`, up to `tcpi_min_rtt`.
@@ -36,9 +43,14 @@ mod options {
     );
 }
 
-/// Lets the kernel resize a socket's buffers. Returns whether it has that option.
-pub(super) fn unlock(socket: &impl AsFd) -> bool {
-    setsockopt(socket, BufferLock, &0).is_ok()
+/// Makes the handshake agree on the smallest window scale that allows for `max_bytes`. Returns whether it has unlocked the
+/// receive buffer, which needs Linux 5.14.
+///
+/// The kernel rounds a window up to its scale. With a larger scale, short writes would overfill a narrow socket that is not
+/// being read, and the sender would wait seconds to retransmit them.
+pub(super) fn allow_widening(socket: &impl AsFd, max_bytes: usize) -> bool {
+    setsockopt(socket, WindowClamp, &max_bytes).is_ok()
+        && setsockopt(socket, BufferLock, &0).is_ok()
 }
 
 pub(super) fn least_round_trip(socket: &impl AsFd) -> Option<Duration> {
@@ -70,8 +82,39 @@ pub(super) fn widen(socket: &impl AsFd, max_bytes: usize) -> Option<usize> {
     Some(bytes.max(ceiling_bytes.unwrap_or(0)))
 }
 
-/// Reads the size up to which the kernel grows an unlocked receive buffer.
+/// Returns the size up to which the kernel grows an unlocked receive buffer, which is the maximum of `net.ipv4.tcp_rmem`.
+///
+/// The kernel caps a low-water mark at half of it. Unlike the file in `/proc`, that also works under systemd's `ProcSubset=pid`.
 fn autotuning_ceiling_bytes() -> Option<usize> {
-    let sizes = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_rmem").ok()?;
-    sizes.split_whitespace().nth(2)?.parse().ok()
+    let spare = Socket::new(Domain::IPV4, Type::STREAM, None).ok()?;
+    setsockopt(&spare, LowWaterMark, &usize::try_from(i32::MAX).ok()?).ok()?;
+    getsockopt(&spare, LowWaterMark).ok()?.checked_mul(2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ceiling_is_the_maximum_of_tcp_rmem() {
+        let sizes = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_rmem").unwrap();
+        let max_bytes: usize = sizes.split_whitespace().nth(2).unwrap().parse().unwrap();
+        assert_eq!(autotuning_ceiling_bytes(), Some(max_bytes & !1));
+    }
+
+    #[tokio::test]
+    async fn the_window_scale_is_no_larger_than_a_wide_buffer_needs() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        allow_widening(&socket, 6 << 20);
+        let stream = socket
+            .connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        // The seventh byte of `tcp_info` has the peer's scale in its low bits, and the socket's own in its high bits.
+        let [_, word, ..] = getsockopt(&stream, TcpInfo).unwrap();
+        let scale = word.to_ne_bytes()[2] >> 4;
+        // 65,535 << 7 is the first that reaches 6 MiB.
+        assert!((1..=7).contains(&scale), "{scale}");
+    }
 }

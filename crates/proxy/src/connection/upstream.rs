@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sizegate_cluster::ClusterSession;
 use sizegate_config::HostPort;
-use sizegate_net::{ReceiveWindow, Stream, deadline_in};
+use sizegate_net::{Brokers, ReceiveWindow, Stream, deadline_in};
 use sizegate_protocol::wire::api::FrameHead;
 
 use super::bootstrap::{self, Connected};
@@ -185,7 +185,8 @@ impl Upstream {
     #[inline]
     pub(super) fn on_fetch_response(&mut self, frame_bytes: usize, shared: &Shared) {
         if let (Some(slots), Connection::Open(stream)) = (&shared.wide_slots, &self.connection) {
-            slots.offer(&mut self.window, stream, frame_bytes);
+            let brokers = || brokers_seen_from(self.address.as_ref(), shared);
+            slots.offer(&mut self.window, stream, frame_bytes, brokers);
         }
     }
 
@@ -251,6 +252,11 @@ impl Upstream {
                 broker = %connected.address,
                 "connected to a broker"
             );
+            if let Some(slots) = &ctx.shared.wide_slots
+                && let Some(node_id) = ctx.shared.cluster.node_id_at(&connected.address)
+            {
+                slots.on_connected(node_id, &connected.stream);
+            }
             self.connection = Connection::Open(connected.stream);
             self.address = Some(connected.address);
             self.is_committed = !connected.is_substitute;
@@ -372,6 +378,16 @@ async fn look_up(route: Route, shared: &Shared) -> bool {
 fn address_of(route: Route, shared: &Shared) -> Option<HostPort> {
     let node_id = shared.advertised.resolve(route)?;
     shared.cluster.node_address(node_id)
+}
+
+/// Lists the brokers for a connection to `address`.
+fn brokers_seen_from(address: Option<&HostPort>, shared: &Shared) -> Brokers {
+    let cluster = &shared.cluster;
+    let node_ids = cluster.node_ids().into_iter();
+    Brokers {
+        own: address.and_then(|address| cluster.node_id_at(address)),
+        live: node_ids.map(|id| (id, cluster.node_address(id))).collect(),
+    }
 }
 
 fn no_such_broker(route: Route, shared: &Shared) -> io::Error {

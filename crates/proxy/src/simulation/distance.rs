@@ -3,7 +3,7 @@
 use std::io::Read as _;
 
 use sizegate_config::HostPort;
-use sizegate_net::ReceiveWindow;
+use sizegate_net::{Brokers, ReceiveWindow};
 
 use super::network::{Host, Network, Path};
 use super::time::Clock;
@@ -41,6 +41,10 @@ async fn slots(
                 window,
                 &shared.connector.connect(&broker).await.unwrap(),
                 response_bytes,
+                || Brokers {
+                    own: Some(0),
+                    live: vec![(0, Some(broker.clone()))],
+                },
             );
         }
         *count = slots.in_use();
@@ -56,7 +60,7 @@ async fn slots(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slot_needs_a_distant_broker_and_a_response_that_exceeds_the_buffer() {
+async fn a_first_response_gets_a_slot_if_it_exceeds_the_buffer_and_the_broker_is_distant() {
     for (round_trip_ms, response_bytes, expected) in [
         (4, 4_000_000, 0),
         (6, 212_991, 0),

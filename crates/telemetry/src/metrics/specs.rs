@@ -229,7 +229,7 @@ pub(super) const BROKER_PORT_CONFLICTS: MetricSpec = (
 
 pub(super) const WIDE_SLOTS_IN_USE: MetricSpec = (
     "wide_slots_in_use",
-    "Connections to distant brokers that have a wide receive buffer. Absent unless memory.socket_buffer is auto and there is \
+    "Connections to brokers that have a wide receive buffer. Absent unless memory.socket_buffer is auto and there is \
      a memory limit.",
     &[],
 );

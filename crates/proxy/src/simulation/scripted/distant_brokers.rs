@@ -40,7 +40,7 @@ fn wide_sockets(history: &History) -> usize {
 }
 
 #[test]
-fn only_three_of_a_sidecars_consumers_get_a_slot_and_only_at_a_distance() {
+fn three_of_a_sidecars_stopped_consumers_get_a_slot_and_only_at_a_distance() {
     assert_eq!(wide_sockets(&stopped_consumers(5, 6)), 3);
     assert_eq!(wide_sockets(&stopped_consumers(5, 4)), 0);
 }
@@ -57,4 +57,29 @@ fn the_documented_number_of_stopped_consumers_fits_with_every_slot_taken_and_mor
     let documented = stopped_consumers(127, 20);
     assert_eq!((wide_sockets(&documented), closed(&documented)), (3, 0));
     assert!(closed(&stopped_consumers(200, 20)) > 0);
+}
+
+/// Returns a run in which a consumer of brokers 2 ms away reads a backlog for a second, and then stops.
+fn near_consumer(bytes_per_second: usize) -> History {
+    let fetch = RequestPlan::Fetch {
+        max_bytes: 8_000_000,
+    };
+    let consumer = ClientPlan {
+        habit: Habit::StopReading {
+            at: START + 1000,
+            duration_ms: 5000,
+        },
+        max_in_flight: 2,
+        ..client(START, 40, fetch)
+    };
+    passes(&Scenario {
+        clients: vec![with_link(bytes_per_second, consumer)],
+        ..Scenario::sidecar()
+    })
+}
+
+#[test]
+fn a_near_consumer_gets_a_slot_only_if_it_is_faster_than_its_narrow_buffer() {
+    assert_eq!(wide_sockets(&near_consumer(200_000_000)), 1);
+    assert_eq!(wide_sockets(&near_consumer(30_000_000)), 0);
 }
