@@ -4,7 +4,7 @@
 #   scripts/bench.sh             `clients`, `run`, `decode` and `consume`: about an hour
 #   scripts/bench.sh clients     Java and librdkafka clients with a real broker, compared with HAProxy
 #   scripts/bench.sh backlog     those clients catching up on offloaded values, from a store that answers after 100 ms
-#   scripts/bench.sh distance    a consumer of a broker 2, 20 and 70 ms away, compared with HAProxy
+#   scripts/bench.sh distance    a consumer of a broker 1, 2, 20 and 70 ms away, compared with HAProxy
 #   scripts/bench.sh commands    every command and API route on a distant cluster, compared with librdkafka and rclone
 #   scripts/bench.sh run         forwarding, compared with HAProxy and a direct connection
 #   scripts/bench.sh --quick     the same in three short rounds: within two minutes once built
