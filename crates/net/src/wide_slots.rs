@@ -22,9 +22,10 @@ use crate::stream::Stream;
 
 /// The round trip below which a connection needs no slot, as on loopback: a narrow buffer then carries over 700 MB/s.
 const MIN_ROUND_TRIP: Duration = Duration::from_micros(250);
-/// The size of the large responses over which a near connection's rate is measured. It spans several of a default consumer's
-/// responses, and so includes the time in which that consumer processes them.
-const SAMPLE_BYTES: u64 = 8 << 20;
+/// The least size of the large responses over which a near connection's rate is measured.
+const SAMPLE_BYTES: u64 = 6 << 20;
+/// The least number of those responses. A Java consumer requests its second response before it has processed the first.
+const SAMPLE_RESPONSES: u32 = 2;
 /// The part of a narrow buffer that one round trip carries, as measured in `benches/README.md`.
 const WINDOW_SHARE: f64 = 0.85;
 
@@ -57,6 +58,13 @@ pub enum ReceiveWindow {
 pub struct Sample {
     since: Instant,
     bytes: u64,
+    responses: u32,
+}
+
+impl Sample {
+    const fn is_complete(self) -> bool {
+        self.bytes >= SAMPLE_BYTES && self.responses >= SAMPLE_RESPONSES
+    }
 }
 
 impl ReceiveWindow {
@@ -110,8 +118,9 @@ impl WideSlots {
         }
         match window {
             ReceiveWindow::Narrow => *window = self.decide(stream, None, response_bytes, brokers),
-            ReceiveWindow::Near(sample) if sample.bytes < SAMPLE_BYTES => {
+            ReceiveWindow::Near(sample) if !sample.is_complete() => {
                 sample.bytes = sample.bytes.saturating_add(response_bytes);
+                sample.responses = sample.responses.saturating_add(1);
             }
             ReceiveWindow::Near(sample) => {
                 *window = self.decide(stream, Some(*sample), response_bytes, brokers);
@@ -149,6 +158,7 @@ impl WideSlots {
         ReceiveWindow::Near(Sample {
             since: Instant::now(),
             bytes: response_bytes,
+            responses: 1,
         })
     }
 

@@ -30,6 +30,7 @@ struct Consumer {
     node_id: i32,
     stream: Stream,
     window: ReceiveWindow,
+    response_bytes: usize,
 }
 
 fn broker() -> HostPort {
@@ -71,6 +72,7 @@ impl Sidecar {
             node_id,
             stream,
             window: ReceiveWindow::default(),
+            response_bytes: RESPONSE_BYTES,
         }
     }
 
@@ -85,7 +87,7 @@ impl Sidecar {
             slots.offer(
                 &mut consumer.window,
                 &consumer.stream,
-                RESPONSE_BYTES,
+                consumer.response_bytes,
                 brokers,
             );
             tokio::time::sleep(Duration::from_millis(response_ms)).await;
@@ -126,6 +128,16 @@ async fn one_sample_suffices_if_clients_have_reached_every_broker() {
     assert!(!sidecar.read(&mut consumer, 2, LIMITED_MS).await);
     assert!(sidecar.read(&mut consumer, 1, LIMITED_MS).await);
     assert_eq!(sidecar.new_connections(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_consumer_that_prefetches_one_large_response_takes_no_slot() {
+    let sidecar = Sidecar::new();
+    sidecar.connect(1, 2).await;
+    let mut consumer = sidecar.connect(0, 2).await;
+    consumer.response_bytes = 10 * RESPONSE_BYTES;
+    sidecar.read(&mut consumer, 1, 10 * LIMITED_MS).await;
+    assert!(!sidecar.read(&mut consumer, 10, 5000).await);
 }
 
 #[tokio::test(start_paused = true)]
