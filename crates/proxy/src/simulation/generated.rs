@@ -81,8 +81,10 @@ fn every_property_holds_with_placeholders() {
         "refused",
     ];
     // The first extra seed covers an idempotent batch whose remaining records exceed the limit only after the broker recompresses
-    // them. In the others, a retry waits for the copy of its client's later request.
-    let seeds = PLACEHOLDER_SEEDS.chain([1_798_609_054, 1_799_044_801, 1_799_061_837]);
+    // them. In the next two, a retry waits for the copy of its client's later request. In the last, a batch waits only for a slow
+    // broker, seconds after the proxy has delayed another request.
+    let seeds =
+        PLACEHOLDER_SEEDS.chain([1_798_609_054, 1_799_044_801, 1_799_061_837, 1_799_430_468]);
     check_seeds(generate_placeholders, seeds, &outcomes);
 }
 
