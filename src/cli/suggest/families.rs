@@ -11,10 +11,10 @@ use sizegate_config::families::{
 };
 use sizegate_config::{FamiliesConfig, HEADROOM_BYTES};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES};
-use sizegate_protocol::vocabulary::DEFAULT_MAX_REQUEST_SIZE;
+use sizegate_protocol::vocabulary::{DEFAULT_MAX_MESSAGE_BYTES, DEFAULT_MAX_REQUEST_SIZE};
 
 use super::exposition::{FamilyLink, Histogram, MeasuredTopic};
-use super::limits::{BROKER_DEFAULT_BYTES, Proposal, TopicLimits, WithheldReason};
+use super::limits::{Proposal, TopicLimits, WithheldReason};
 
 /// The main topics of each family member.
 #[derive(Default)]
@@ -136,7 +136,7 @@ impl Declared {
             .saturating_add(BATCH_HEADER_BYTES as u64)
             .min(limit_of(main).unwrap_or(u64::MAX));
         let fits = sent_bytes.saturating_add(HEADROOM_BYTES)
-            <= limit_of(member).unwrap_or(BROKER_DEFAULT_BYTES);
+            <= limit_of(member).unwrap_or(DEFAULT_MAX_MESSAGE_BYTES);
         if fits {
             self.is_assumed |= limit_of(member).is_none();
             let (members, _) = self

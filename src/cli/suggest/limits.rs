@@ -6,12 +6,10 @@
 //! The histograms may hold only a sample. Invariant: no limit is below the upper bound on the sizes that they miss.
 
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
-use sizegate_protocol::vocabulary::BATCHING_BYTES;
+use sizegate_protocol::vocabulary::{BATCHING_BYTES, DEFAULT_MAX_MESSAGE_BYTES};
 
 use super::exposition::{Histogram, MeasuredTopic};
 
-/// The broker's default `message.max.bytes`. It is a histogram bound, but not a power of two.
-pub(crate) const BROKER_DEFAULT_BYTES: u64 = 1_048_588;
 /// The lowest record limit to suggest: Java's default `batch.size`. Smaller records are batched with others, so a lower
 /// limit protects nothing.
 const MIN_RECORD_BYTES: u64 = 16_384;
@@ -291,7 +289,8 @@ fn propose_limit(histogram: &Histogram, target: &Target, floor: u64, inherits: b
     }
     let all_within = histogram.bound_for(measured);
     // Every topic already has the broker's default limit.
-    let is_ordinary = inherits && all_within.is_some_and(|bytes| bytes <= BROKER_DEFAULT_BYTES);
+    let is_ordinary =
+        inherits && all_within.is_some_and(|bytes| bytes <= DEFAULT_MAX_MESSAGE_BYTES);
     let generous = all_within.map(|bytes| with_margin(histogram, bytes, target.margin).max(floor));
     let tight = histogram
         .bound_for(measured * TIGHT_SHARE)
@@ -324,9 +323,9 @@ fn propose_limit(histogram: &Histogram, target: &Target, floor: u64, inherits: b
     })
 }
 
-/// Replaces the broker's default, which is meaningful only for batches, with the next power of two.
+/// Replaces the broker's default, which is a histogram bound but meaningful only for batches, with the next power of two.
 fn skip_broker_default(bytes: u64) -> u64 {
-    if bytes == BROKER_DEFAULT_BYTES {
+    if bytes == DEFAULT_MAX_MESSAGE_BYTES {
         2 << 20
     } else {
         bytes
