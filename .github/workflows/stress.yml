@@ -26,11 +26,12 @@ jobs:
 
   stress:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     # The environment is that of ci.yml, whose caches this workflow restores.
     container:
       image: rust:1.100-bookworm
-      options: --init --shm-size 1g
+      # The `distance` benchmark joins two network namespaces with TUN devices.
+      options: --init --shm-size 1g --device /dev/net/tun --cap-add NET_ADMIN --cap-add SYS_ADMIN
     env:
       CARGO_INCREMENTAL: "0"
     steps:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# stress.sh   runs the long randomised tests. Every step runs even if an earlier one fails, and a summary follows.
+# stress.sh   runs the long randomised tests, and each benchmark briefly. Every step runs even if an earlier one fails, and a summary follows.
 #
 # Environment: SIZEGATE_SIMULATION_RUNS (2000), SIZEGATE_STRESS_SECONDS (120) and SIZEGATE_MODEL_ROUNDS (12) set the lengths.
 # PROPTEST_RNG_SEED, SIZEGATE_SIMULATION_SEED, SIZEGATE_STRESS_SEED and SIZEGATE_MODEL_SEED repeat a run; they default to the
@@ -19,18 +19,24 @@ export SIZEGATE_STRESS_SEED=${SIZEGATE_STRESS_SEED:-$now} SIZEGATE_STRESS_SECOND
 export SIZEGATE_MODEL_SEED=${SIZEGATE_MODEL_SEED:-$now} SIZEGATE_MODEL_ROUNDS=${SIZEGATE_MODEL_ROUNDS:-12}
 summary=() status=0
 
-# step NAME CARGO_TEST_ARGUMENTS...
-step() {
+# run_step NAME COMMAND...
+run_step() {
   local started=$SECONDS verdict=ok
   printf '\n== %s\n' "$1"
-  cargo test "${whole_workspace[@]}" --no-fail-fast "${@:2}" </dev/null || verdict=FAILED status=1
+  "${@:2}" </dev/null || verdict=FAILED status=1
   summary+=("$(printf '%-7s %5d s  %s' $verdict $((SECONDS - started)) "$1")")
 }
 
-# Property tests have no common name, so this step runs every test that starts no broker or client, except those of the
-# next two steps. Some of them expect no warning, so they must not get the later steps' variables, which sizegate reports as unknown.
+# step NAME CARGO_TEST_ARGUMENTS...
+step() {
+  run_step "$1" cargo test "${whole_workspace[@]}" --no-fail-fast "${@:2}"
+}
+
+# Some property tests expect no warning, so they must not get the later steps' variables, which sizegate reports as unknown.
 later_variables=("${!SIZEGATE_SIMULATION_@}" "${!SIZEGATE_STRESS_@}" "${!SIZEGATE_MODEL_@}")
 export -n "${later_variables[@]}"
+run_step "benchmarks in their shortest form" scripts/test/benchmarks.sh
+# Property tests have no common name, so this step runs every test that starts no broker or client, except those of the next two steps.
 step "property tests, seed $PROPTEST_RNG_SEED" --tests -- --skip external:: --skip simulation:: --skip produce::commit::tests::
 export "${later_variables[@]}"
 step "simulation, seed $SIZEGATE_SIMULATION_SEED" --lib -- --nocapture simulation::generated::
