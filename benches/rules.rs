@@ -127,7 +127,10 @@ fn rules(c: &mut Criterion) {
         "a reload with {RULES} rules and {TOPICS} topics: {took:?} (read {loaded:?}, compared {compared:?}, compiled \
          {compiled:?}, families {related:?})"
     );
-    assert!(took < Duration::from_secs(1), "{took:?}");
+    // Only `cargo bench` passes this flag. `cargo test` runs each case once in the tests' build, whose times say nothing.
+    if std::env::args().any(|argument| argument == "--bench") {
+        assert!(took < Duration::from_secs(1), "{took:?}");
+    }
     group
         .sample_size(10)
         .bench_function("a reload", |b| b.iter(reload));

@@ -32,11 +32,10 @@ step() {
   run_step "$1" cargo test "${whole_workspace[@]}" --no-fail-fast "${@:2}"
 }
 
-# Some property tests expect no warning, so they must not get the later steps' variables, which sizegate reports as unknown.
+# Property tests have no common name, so this step runs every test that starts no broker or client, except those of the
+# next two steps. Some of them expect no warning, so they must not get the later steps' variables, which sizegate reports as unknown.
 later_variables=("${!SIZEGATE_SIMULATION_@}" "${!SIZEGATE_STRESS_@}" "${!SIZEGATE_MODEL_@}")
 export -n "${later_variables[@]}"
-run_step "benchmarks in their shortest form" scripts/test/benchmarks.sh
-# Property tests have no common name, so this step runs every test that starts no broker or client, except those of the next two steps.
 step "property tests, seed $PROPTEST_RNG_SEED" --tests -- --skip external:: --skip simulation:: --skip produce::commit::tests::
 export "${later_variables[@]}"
 step "simulation, seed $SIZEGATE_SIMULATION_SEED" --lib -- --nocapture simulation::generated::
@@ -49,6 +48,8 @@ for workers in 0 64; do
 done
 step "commands under quotas and on narrow lines" --test e2e -- --nocapture --ignored --test-threads 6 commands::full_size::
 step "claim check life cycle, seed $SIZEGATE_MODEL_SEED" --test e2e -- --nocapture claim::delivery::lifecycle::
+export -n "${later_variables[@]}"
+run_step "benchmarks in their shortest form" scripts/test/benchmarks.sh
 
 printf '\n== Summary\n'
 printf '%s\n' "${summary[@]}"
