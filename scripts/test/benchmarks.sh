@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/lib.sh
 . scripts/lib.sh
 need_rust
-build_dev_binary
+build_dev_binary --quiet
 export BENCH_PROFILE=dev SIZEGATE_BIN=target/debug/sizegate
 failed=()
 
