@@ -49,8 +49,10 @@ fn every_property_holds_in_generated_runs() {
         "drained while a consumer waits",
         "without partitions",
     ];
-    // The extra seed covers a shortage of memory that begins and ends between two samples.
-    check_seeds(generate, SEEDS.chain([1_799_088_269]), &outcomes);
+    // The first extra seed covers a shortage of memory that begins and ends between two samples.
+    // In the second, the rest of a split request with `acks=0` waits for a throttling broker.
+    let seeds = SEEDS.chain([1_799_088_269, 1_799_437_241]);
+    check_seeds(generate, seeds, &outcomes);
 }
 
 #[test]

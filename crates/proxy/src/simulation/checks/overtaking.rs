@@ -46,11 +46,9 @@ pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     let begun_at = client.proxy_received_at(attempt.frame.start + 1);
     let forwarded_at = later.exchange.forwarded_at();
     // A broker that reads slowly delays the requests on a direct connection as much, unless the proxy has delayed one of them.
-    let burst = first_of_burst(history, id)..=id;
+    let burst = burst_until(history, id);
     let is_delayed_by_proxy = history.appends.iter().any(|append| {
-        let own = append
-            .attempt
-            .filter(|it| burst.contains(it) && history.attempts[*it].session == attempt.session);
+        let own = append.attempt.filter(|it| burst.contains(it));
         own.is_some_and(|own| {
             let received_at = client.proxy_received_at(history.attempts[own].frame.end);
             append.exchange.forwarded_at() > received_at.max(append.exchange.unblocked_at())
@@ -67,22 +65,23 @@ pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     is_caused_by_broker && !(is_behind_hold || (has_waited && has_seen_error))
 }
 
-/// Returns the latest attempt up to `id` that was sent on its connection while no other was in flight. The delay of an earlier
-/// attempt cannot have made `id` wait.
-fn first_of_burst(history: &History, id: usize) -> usize {
+/// Returns the attempts up to `id` that its connection has sent since it last had none in flight.
+/// The delay of an earlier attempt cannot have made `id` wait.
+fn burst_until(history: &History, id: usize) -> Vec<usize> {
     let session = history.attempts[id].session;
-    let mut first = id;
+    let mut burst = Vec::new();
     let mut idle_at = 0;
     for (other, attempt) in history.attempts[..=id].iter().enumerate() {
         if attempt.session != session {
             continue;
         }
         if attempt.started_at >= idle_at {
-            first = other;
+            burst.clear();
         }
+        burst.push(other);
         idle_at = idle_at.max(attempt.answered_at);
     }
-    first
+    burst
 }
 
 /// Returns whether an error may be the proxy's demand to retry an earlier batch first. Old versions have no message.

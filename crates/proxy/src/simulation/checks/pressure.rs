@@ -25,9 +25,11 @@ impl<'a> Pressure<'a> {
     pub(super) fn new(history: &'a History) -> Self {
         let frames = history.attempts.iter().map(|attempt| {
             let session = &history.sessions[attempt.session];
-            // The broker receives fewer bytes than the frame has if records were refused or diverted.
-            let is_forwarded =
-                attempt.forwarded_bytes >= attempt.frame.len() || !attempt.expects_response;
+            // The broker receives fewer bytes than the frame has if records were refused or
+            // diverted, or if it throttles a split request until the connection closes.
+            let muted_until = attempt.forwarded_at.saturating_add(attempt.throttle_ms);
+            let is_forwarded = attempt.forwarded_bytes >= attempt.frame.len()
+                || (!attempt.expects_response && muted_until <= session.closed_at);
             let forwarded_at = if is_forwarded {
                 attempt.forwarded_at
             } else {
