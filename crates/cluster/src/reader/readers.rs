@@ -21,11 +21,9 @@ use super::leaders::Leaders;
 use super::links::{Links, WINDOW_SIZES};
 use super::lookups::Lookups;
 use super::queue::{Queue, Service};
+use super::turns::Turns;
 use crate::control_plane::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
-
-/// The number of readers that fetch at a time. The largest window gives each the smallest share.
-const MAX_TURNS: usize = (WINDOW_SIZES.largest / WINDOW_SIZES.smallest) as usize;
 
 /// Runs `read` for one group of items after the other, and yields the results in the items' order.
 /// The reads of a group start together, so that their readers share requests. They advance only
@@ -50,7 +48,7 @@ struct Shared {
     leaders: OnceLock<Queue<Leaders>>,
     lookups: QueuesByBroker<Lookups>,
     fetches: QueuesByBroker<Fetches>,
-    turns: Arc<Semaphore>,
+    turns: Turns,
     latest: Mutex<LatestRecords>,
     large_batch: Arc<Semaphore>,
     decoders: Arc<tokio::sync::Mutex<Decoders>>,
@@ -73,7 +71,7 @@ impl Cluster {
             leaders: OnceLock::new(),
             lookups: Mutex::default(),
             fetches: Mutex::default(),
-            turns: Arc::new(Semaphore::new(MAX_TURNS)),
+            turns: Turns::new(),
             latest: Mutex::new(LatestRecords {
                 at: Instant::now(),
                 batch_bytes: 0,
@@ -119,12 +117,12 @@ impl Readers {
 
     /// Waits for a turn to fetch.
     pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.0.turns).acquire_owned().await.ok()
+        self.0.turns.take().await
     }
 
     /// Returns the bytes that a reader with a turn may request.
     pub(super) fn share_bytes(&self) -> u32 {
-        let readers = MAX_TURNS.saturating_sub(self.0.turns.available_permits());
+        let readers = self.0.turns.taken();
         let share = self.0.links.window.size().checked_div(readers as u64);
         share.unwrap_or(0).max(WINDOW_SIZES.smallest) as u32
     }
