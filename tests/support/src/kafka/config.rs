@@ -2,6 +2,9 @@
 
 use super::{Kafka, Node, PLAIN_USER};
 
+/// A `broker.session.timeout.ms` that no pause in a test reaches.
+const NEVER_FENCED_MS: &str = "300000";
+
 /// The settings of a cluster to start.
 #[derive(Debug, Clone)]
 pub struct KafkaOptions {
@@ -65,6 +68,12 @@ impl KafkaOptions {
     pub fn apart(mut self, ids: impl IntoIterator<Item = i32>) -> Self {
         self.apart.extend(ids);
         self
+    }
+
+    /// Keeps the controller from fencing a node that misses its heartbeats. A node that is shut
+    /// down gracefully still gives up its partitions.
+    pub fn never_fenced(self) -> Self {
+        self.property("broker.session.timeout.ms", NEVER_FENCED_MS)
     }
 
     /// Adds an entry to `server.properties`.
@@ -157,6 +166,10 @@ impl Kafka {
             // By default, a controller writes a no-op record twice a second, which causes half of an idle node's load.
             "metadata.max.idle.interval.ms=0".into(),
         ];
+        if self.options.apart.is_empty() {
+            // No node can be killed or paused, so only an overloaded machine could get one fenced.
+            lines.push(format!("broker.session.timeout.ms={NEVER_FENCED_MS}"));
+        }
         if self.options.sasl {
             let plain = "org.apache.kafka.common.security.plain.PlainLoginModule";
             let scram = "org.apache.kafka.common.security.scram.ScramLoginModule";

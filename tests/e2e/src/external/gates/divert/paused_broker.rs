@@ -20,10 +20,7 @@ fn cluster() -> Arc<Mutex<Kafka>> {
     static CLUSTER: SharedResource<Mutex<Kafka>> = SharedResource::for_tests(2);
     CLUSTER.get(|| {
         let options = KafkaOptions::nodes(2).apart([PAUSED]);
-        let mut kafka = Kafka::start(
-            VERSION,
-            options.property("broker.session.timeout.ms", "300000"),
-        );
+        let mut kafka = Kafka::start(VERSION, options.never_fenced());
         assert_eq!(kafka.add_broker(), PAUSED);
         Mutex::new(kafka)
     })

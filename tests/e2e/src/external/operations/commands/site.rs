@@ -83,7 +83,7 @@ impl Site {
             sasl: true,
             ..KafkaOptions::default()
         };
-        let options = options.with_acls_except_for(&[]).apart([2]);
+        let options = options.with_acls_except_for(&[]).apart([2]).never_fenced();
         let kafka = Kafka::start(
             LATEST_KAFKA,
             options
