@@ -19,7 +19,8 @@ pub(super) enum TextFormat {
 impl TextFormat {
     /// Chooses the format that the `Accept` header prefers. The default is Prometheus' text format.
     pub(super) fn negotiate(accepted: &str) -> Self {
-        let (mut open, mut text) = (0.0_f32, 0.0_f32);
+        let mut open = 0.0_f32;
+        let mut text = 0.0_f32;
         for range in accepted.split(',') {
             let mut parts = range.split(';').map(str::trim);
             let name = parts.next().unwrap_or_default();

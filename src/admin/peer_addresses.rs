@@ -30,10 +30,8 @@ impl PeerAddresses {
     /// Returns whether a connection comes from another replica. A service mesh can deliver any pod's request from this
     /// replica's own address, which the peers' name includes.
     pub(super) fn include(&self, ends: Ends) -> bool {
-        let (remote, local) = (
-            ends.remote.ip().to_canonical(),
-            ends.local.ip().to_canonical(),
-        );
+        let remote = ends.remote.ip().to_canonical();
+        let local = ends.local.ip().to_canonical();
         self.0.lock().values().flatten().any(|peer| {
             let address = peer.ip().to_canonical();
             address == remote && (address, peer.port()) != (local, ends.local.port())

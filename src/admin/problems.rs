@@ -41,7 +41,8 @@ impl Problem {
 
 /// Lists the problems that a status shows.
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
-    let (plane, mut found) = (&status.control_plane, Vec::new());
+    let plane = &status.control_plane;
+    let mut found = Vec::new();
     let command = |words: &str| {
         format!(
             "`{}`",

@@ -112,7 +112,8 @@ impl OpenBatches<'_> {
         while let Some(stored) = self.scan.fetch().await.map_err(describe_error)? {
             self.source.show_progress(|| self.scan.batches.progress());
             self.source.pace(stored.bytes.len()).await;
-            let (partition, offset) = (stored.partition, stored.base_offset);
+            let partition = stored.partition;
+            let offset = stored.base_offset;
             let Some(batch) = self.scan.open(stored).await else {
                 continue;
             };

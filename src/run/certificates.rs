@@ -52,7 +52,8 @@ impl Certificates {
         if is_due {
             // Record unusable content too, so that the error is logged only once.
             self.seen = now;
-            let (config, shared) = (Arc::clone(config), Arc::clone(shared));
+            let config = Arc::clone(config);
+            let shared = Arc::clone(shared);
             let finished = sizegate_net::run_blocking(move || load(&config, &shared)).await;
             self.loaded = finished.unwrap_or_else(|error| Err(error.to_string()));
         }

@@ -183,7 +183,8 @@ impl Families {
 
     /// Returns the topics of every family that is connected to `topic`, directly or through shared topics.
     pub fn relatives(&self, topic: &str) -> Vec<Arc<str>> {
-        let (mut found, mut unvisited) = (BTreeSet::new(), vec![topic]);
+        let mut found = BTreeSet::new();
+        let mut unvisited = vec![topic];
         while let Some(topic) = unvisited.pop() {
             for family in self.of_main(topic).into_iter().chain(self.of_member(topic)) {
                 let members = family.members.iter().map(|member| &member.topic);

@@ -127,7 +127,8 @@ async fn first_answer(
 ) -> io::Result<Vec<IpAddr>> {
     let started = Instant::now();
     let mut running = JoinSet::new();
-    let (mut is_unknown, mut last_error) = (false, None);
+    let mut is_unknown = false;
+    let mut last_error = None;
     while !is_unknown || started.elapsed() < server_timeout {
         if !is_unknown && let Some(resolver) = resolvers.next().transpose()? {
             running.spawn(search(resolver, names.to_vec()));

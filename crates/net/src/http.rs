@@ -444,7 +444,8 @@ mod tests {
 
     #[tokio::test]
     async fn either_timeout_ends_a_stalled_response() {
-        let (short, long) = (Duration::from_millis(100), Duration::from_secs(600));
+        let short = Duration::from_millis(100);
+        let long = Duration::from_secs(600);
         for sent in [&b""[..], b"HTTP/1.0 200 OK\r\n\r\npartial"] {
             for (idle_timeout, total_timeout) in [(short, long), (long, short)] {
                 let (listener, address) = listen().await;

@@ -194,7 +194,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_socket_is_widened_within_its_maximum_or_stays_narrow() {
-        let (bytes, max_bytes) = (100_000, 6 << 20);
+        let bytes = 100_000;
+        let max_bytes = 6 << 20;
         let listener = listen(([127, 0, 0, 1], 0).into(), None).unwrap();
         let buffer = ReceiveBuffer {
             bytes,

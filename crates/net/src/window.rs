@@ -105,7 +105,8 @@ impl Window {
 
     fn admit(&self, amount: u64) -> Option<Permit<'_>> {
         let mut state = self.state.lock();
-        let (is_first, in_flight) = (state.in_flight == 0, state.in_flight.saturating_add(amount));
+        let is_first = state.in_flight == 0;
+        let in_flight = state.in_flight.saturating_add(amount);
         (is_first || state.is_down || in_flight <= state.size).then(|| {
             (state.in_flight, state.admitted) = (in_flight, state.admitted.wrapping_add(1));
             Permit {
@@ -222,7 +223,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_throttled_answer_halves_the_window_and_is_waited_out() {
-        let (window, started) = (window(), Instant::now());
+        let window = window();
+        let started = Instant::now();
         fill(&window)[0].throttled(Duration::from_secs(40));
         assert!(fill(&window).is_empty());
         drop(window.acquire(1).await);

@@ -36,7 +36,8 @@ impl fmt::Display for PortConflict {
             Some(_) => "borrows an unused one",
             None => "is unreachable, because all ports are in use",
         };
-        let (node_id, holder) = (self.node_id, self.holder);
+        let node_id = self.node_id;
+        let holder = self.holder;
         write!(
             f,
             "broker {node_id} maps to the port of broker {holder} and {effect}"

@@ -308,7 +308,8 @@ impl<'a> Review<'a> {
             let Some(worst) = existing.min_by_key(|objection| !objection.rejects()) else {
                 continue;
             };
-            let (refusal, action) = (worst.refusal.clone(), worst.action);
+            let refusal = worst.refusal.clone();
+            let action = worst.action;
             for index in entries {
                 add_objection(
                     objections,

@@ -230,7 +230,8 @@ impl Policy {
 
     /// Resolves a topic's policy for a client, including the topic's families.
     pub fn for_client(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
-        let (name, topic) = (topic, policy_name(topic));
+        let name = topic;
+        let topic = policy_name(topic);
         let mut base = self.base_policy_for(topic, client);
         // The main topic may hold larger values, and refusing their dead letters would block a consumer.
         if !self.enforcing_mains(topic).is_empty() {

@@ -173,11 +173,13 @@ impl CpuShare {
     ) -> Result<Grant, NoMemory> {
         let cpu = Arc::clone(&self.cpu);
         let mut slots = needed_bytes.div_ceil(SLOT_BYTES).max(1);
-        let (mut workspace, mut workspace_bytes) = (Lease::default(), 0);
+        let mut workspace = Lease::default();
+        let mut workspace_bytes = 0;
         if slots > cpu.slot_count {
             // The holders of the large pool may be waiting in the queue.
             drop(place.take());
-            (slots, workspace_bytes) = (MIN_SLOTS, cpu.workspace_bytes(needed_bytes));
+            slots = MIN_SLOTS;
+            workspace_bytes = cpu.workspace_bytes(needed_bytes);
             let reserving = cpu.budget.reserve_work(self.workspace, workspace_bytes);
             workspace = tokio::time::timeout(MEMORY_TIMEOUT, reserving)
                 .await
@@ -235,7 +237,8 @@ impl CpuShare {
             // The work on a response has a deadline instead.
             Role::Consumer => u64::MAX,
         };
-        let (mut needed_bytes, mut is_expanding) = (0, bytes > proportionate_bytes);
+        let mut needed_bytes = 0;
+        let mut is_expanding = bytes > proportionate_bytes;
         let mut place = None;
         // The bound ends a job with ever larger windows.
         for _ in 0..=MAX_WINDOW_SLOTS {

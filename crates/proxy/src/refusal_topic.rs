@@ -79,7 +79,8 @@ impl RefusalTopic {
             value: Some(Bytes::from(json.to_string())),
             headers: Vec::new(),
         };
-        let (topic, records) = (Arc::clone(&self.topic), Arc::clone(&self.records));
+        let topic = Arc::clone(&self.topic);
+        let records = Arc::clone(&self.records);
         let metrics = Arc::clone(&self.metrics);
         let offered = self
             .producer

@@ -138,7 +138,8 @@ impl Server {
     /// Fails if the control plane's thread cannot be started. An unreachable cluster is not an error.
     pub fn start(self, options: StartOptions) -> io::Result<RunningServer> {
         let stop = self.threads.stop_token();
-        let (accepting, sessions) = (stop.child_token(), TaskTracker::new());
+        let accepting = stop.child_token();
+        let sessions = TaskTracker::new();
         let summaries = flush::log_summaries_periodically(Arc::clone(&self.shared));
         tokio::spawn(stop.run_until_cancelled_owned(summaries));
         control_plane::start(&self.shared, &self.threads, options.monitors)?;

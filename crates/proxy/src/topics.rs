@@ -376,7 +376,8 @@ impl TopicCache {
     pub(crate) fn clear(&mut self) {
         self.by_name.clear();
         self.by_id.clear();
-        (self.bytes, self.unknown) = (0, 0);
+        self.bytes = 0;
+        self.unknown = 0;
     }
 
     /// Removes the unknown topics if a request or response has named too many of them.

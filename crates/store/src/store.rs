@@ -162,7 +162,8 @@ impl Store {
     /// # Errors
     /// The store could not be queried.
     pub async fn head(&self, key: &ObjectKey) -> Result<Option<ObjectInfo>, Failure> {
-        let (client, path) = (self.client(), self.path(key.key()));
+        let client = self.client();
+        let path = self.path(key.key());
         let result = self
             .run(0, || async {
                 let found = match client.head(&path).await {

@@ -164,7 +164,8 @@ impl TicketTopics {
         namespace: &Namespace,
         may_be_empty: bool,
     ) -> Result<TopicListing, Failure> {
-        let (root, requested) = (namespace.root(), Instant::now());
+        let root = namespace.root();
+        let requested = Instant::now();
         let folders = self.store.folders(&root).await;
         let is_reachable = folders.as_ref().err().is_none_or(|failure| {
             matches!(
@@ -259,7 +260,8 @@ impl TicketTopics {
     }
 
     async fn mark(&self, prefix: &str, is_for_upload: bool) -> Result<(), Failure> {
-        let (topic, requested_at) = (self.topic(prefix), Instant::now());
+        let topic = self.topic(prefix);
+        let requested_at = Instant::now();
         let mut marked = topic.marked.lock().await;
         if let Some((at, result)) = &*marked {
             let is_reusable = match result {

@@ -193,7 +193,8 @@ mod tests {
 
     #[test]
     fn an_entry_expires_after_a_day_and_makes_room_for_a_smaller_record() {
-        let (senders, day) = (Senders::default(), Duration::from_secs(86_400));
+        let senders = Senders::default();
+        let day = Duration::from_secs(86_400);
         senders.add(sender("app-1", 9));
         assert_eq!(
             ids(&senders, START + day - Duration::from_secs(1)),

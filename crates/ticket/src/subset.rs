@@ -152,7 +152,8 @@ impl<'a> Subset<'a> {
         let mut count = Vec::new();
         let own_count = (parts.headers_count as usize).saturating_sub(removed_count);
         put_varint(&mut count, int32(headers.len().saturating_add(own_count))?);
-        let (mut earlier_headers, mut from) = (Vec::new(), parts.headers.start);
+        let mut earlier_headers = Vec::new();
+        let mut from = parts.headers.start;
         for range in removed {
             earlier_headers.extend_from_slice(&part(records, from..range.start)?);
             from = range.end;

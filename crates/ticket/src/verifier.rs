@@ -266,7 +266,9 @@ mod tests {
             keys: keys(&[("k1", 1)]),
             layout,
         };
-        let (digest, form, now) = (Digest::of(b"hello"), ObjectForm::Zstd, SystemTime::now());
+        let digest = Digest::of(b"hello");
+        let form = ObjectForm::Zstd;
+        let now = SystemTime::now();
         let key = issuer.object_key(&digest, form, now);
         let ticket = issuer.ticket(&key, digest, 5, &ContentType::default(), (form, 4), now);
         let signature = issuer.keys.sign(cluster, topic, &ticket);

@@ -416,7 +416,8 @@ mod tests {
         let body = all("/api/v1/refusals/recent", own, &[other]);
         let groups = body["groups"].as_array().unwrap();
         assert_eq!(groups.len(), 2);
-        let (job, app) = (&groups[0], &groups[1]);
+        let job = &groups[0];
+        let app = &groups[1];
         assert_eq!(
             (&job["client_id"], &job["replicas"]),
             (&json!("job"), &json!(["b"]))

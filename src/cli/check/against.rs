@@ -107,7 +107,8 @@ impl Differences {
         if differences.settings.is_empty() {
             return Ok(differences);
         }
-        let (configs, clients) = ([old, new], differences.clients(old, new));
+        let configs = [old, new];
+        let clients = differences.clients(old, new);
         let named =
             BTreeSet::from_iter([named_topics(old), named_topics(new), vec!["*".into()]].concat());
         let patterns = old
@@ -319,11 +320,10 @@ fn groups(
                 .iter()
                 .take(if has_client_rules { usize::MAX } else { 1 })
         {
-            let (old, new) = (
-                Effective::of(before, name, old),
-                Effective::of(after, name, new),
-            );
-            let (changes, is_stricter) = (new.changes_from(&old), new.is_stricter_than(&old));
+            let old = Effective::of(before, name, old);
+            let new = Effective::of(after, name, new);
+            let changes = new.changes_from(&old);
+            let is_stricter = new.is_stricter_than(&old);
             let text = json!(changes).to_string();
             if !changes.is_empty() && seen.insert((is_stricter, text.clone())) {
                 let group = groups.entry((is_stricter, text, client.cloned()));

@@ -116,7 +116,8 @@ pub(super) fn named_topics(config: &Config) -> Vec<Arc<str>> {
     let text = |pattern: &TopicPattern| {
         (!matches!(pattern, TopicPattern::Regex(_))).then(|| pattern.text())
     };
-    let (rules, families) = (config.rules.iter(), || config.families.members.iter());
+    let rules = config.rules.iter();
+    let families = || config.families.members.iter();
     let patterns = rules
         .flat_map(|rule| &rule.topics)
         .chain(families().map(|family| &family.main));

@@ -125,7 +125,8 @@ impl ClusterView<'_> {
         issuers: Issuers<'_>,
         topics: &BTreeSet<String>,
     ) -> BTreeSet<String> {
-        let (mut found, mut unexplained) = (BTreeSet::new(), topics.clone());
+        let mut found = BTreeSet::new();
+        let mut unexplained = topics.clone();
         for issuer in issuers.topics.iter().filter(|_| !topics.is_empty()) {
             let own = &BTreeSet::from([issuer.clone()]);
             let mains = self.mains(Issuers {

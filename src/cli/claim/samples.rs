@@ -84,7 +84,8 @@ pub(super) async fn sample(
     namespace: &Namespace,
     keys: Option<(&Keys, &Verifier)>,
 ) -> Samples {
-    let (readers, deadline) = (cluster.readers(), deadline_in(TIME_LIMIT));
+    let readers = cluster.readers();
+    let deadline = deadline_in(TIME_LIMIT);
     let share_bytes = SHARED_BYTES.checked_div(others.len() as u64);
     let share_bytes = share_bytes.unwrap_or(0).max(MIN_SHARE_BYTES);
     let unlimited = Budget::new(u64::MAX);
@@ -106,7 +107,8 @@ pub(super) async fn sample(
         }
         (topic, max_bytes == u64::MAX, read)
     });
-    let (mut reads, mut samples) = (pin!(reads), Samples::default());
+    let mut reads = pin!(reads);
+    let mut samples = Samples::default();
     while let Some((topic, is_likely, read)) = reads.next().await {
         match read {
             Some(Ok(found)) => samples.found.extend(found),
@@ -199,7 +201,8 @@ impl Sampler<'_> {
         range: PartitionRange,
         wants_first: bool,
     ) -> Result<Searched, ReadError> {
-        let (partition, start) = (range.partition, range.offsets.start);
+        let partition = range.partition;
+        let start = range.offsets.start;
         let before_bytes = reader.received_bytes();
         if before_bytes >= self.max_bytes || self.budget.spent.is_cancelled() {
             return Ok(Searched::default());

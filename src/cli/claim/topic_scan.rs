@@ -58,11 +58,9 @@ pub(super) async fn scan_topics<'a>(
     progress: &mut ProgressLine,
     visit: impl FnMut(&ScannedRecord<'_>),
 ) -> Vec<(&'a str, Result<u64, ReadError>)> {
-    let (readers, progress, visit) = (
-        cluster.readers(),
-        RefCell::new(progress),
-        RefCell::new(visit),
-    );
+    let readers = cluster.readers();
+    let progress = RefCell::new(progress);
+    let visit = RefCell::new(visit);
     let scans = concurrently(topics, async |topic| {
         (
             topic,
@@ -104,7 +102,8 @@ async fn scan_topic(
             ranges = reader.ranges(&partitions).await?;
         }
     }
-    let (mut scan, mut unreadable_batches) = (reader.scan(ranges, MAX_DECODED_BATCH_BYTES), 0u64);
+    let mut scan = reader.scan(ranges, MAX_DECODED_BATCH_BYTES);
+    let mut unreadable_batches = 0u64;
     while let Some(batch) = scan.next().await? {
         match &batch.opened {
             Ok(opened) => visit_batch(

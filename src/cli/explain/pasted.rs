@@ -40,7 +40,8 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         Err(failure) => (Latest::NotAsked, Err(failure)),
         Ok(latest) => (latest, Ok(())),
     };
-    let (mut note, mut is_looked_up) = (String::new(), false);
+    let mut note = String::new();
+    let mut is_looked_up = false;
     let mut diagnosis = match (pasted, latest) {
         (Some(known), Latest::Found(found)) if !known.may_be_logged() => {
             // The text names its own cause, which another refusal must not replace.
@@ -229,7 +230,8 @@ fn latest_refusal(
             found = diagnose(&text, &sized)?;
         }
         let producer = &mut found.question.producer;
-        (producer.principal, producer.software) = (refusal.principal.as_ref().map(clean), software);
+        producer.principal = refusal.principal.as_ref().map(clean);
+        producer.software = software;
         found.verdict = format!(
             "The latest refusal for {topic} was at {} from {}, for client {client_id}; check that it is yours. {}",
             clean(&refusal.at),

@@ -64,7 +64,8 @@ impl Outcome {
 /// Evaluates the change and prints the verdict.
 pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
     let ops = ops(&args.set).map_err(|error| Failure::Other(USAGE, error))?;
-    let (topic, output) = (&*args.topic, args.output);
+    let topic = &*args.topic;
+    let output = args.output;
     let (config, facts) = &source::read(args, topic)?;
     let is_new = facts.absent.iter().any(|absent| absent == topic);
     let change = ConfigChange {

@@ -102,7 +102,8 @@ impl Record {
             },
         };
         // Every size grows with the part, so binary search finds the smallest part that reaches `bytes`.
-        let (mut low, mut high) = (0usize, usize::try_from(bytes).ok()?);
+        let mut low = 0usize;
+        let mut high = usize::try_from(bytes).ok()?;
         while low < high {
             let middle = low.midpoint(high);
             if with(middle).at(gate) < bytes {

@@ -62,7 +62,8 @@ pub(in crate::cli) async fn write_in_order<R>(
     feed: impl AsyncFnOnce(&Lanes<R>) -> Result<(), String>,
     write: impl AsyncFn(&Producer, i32, R) -> Result<Duration, String>,
 ) -> Result<(), String> {
-    let (producer, write) = (&cluster.producer(u32::MAX), &write);
+    let producer = &cluster.producer(u32::MAX);
+    let write = &write;
     let window = &Window::new(WINDOW_SIZES);
     let mut lanes = Lanes {
         queues: HashMap::new(),

@@ -156,7 +156,8 @@ impl<'a> Origin<'a> {
         ranges: &[PartitionRange],
         offsets: BTreeMap<i32, BTreeSet<i64>>,
     ) -> Result<HashMap<i32, Outcomes>, String> {
-        let (source, describe) = (self.source, self.describe());
+        let source = self.source;
+        let describe = self.describe();
         let mut batches = self.reader.batches(ranges.iter().filter_map(|range| {
             let first = *offsets.get(&range.partition)?.first()?;
             Some(PartitionRange::new(

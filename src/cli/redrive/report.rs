@@ -61,7 +61,8 @@ pub(in crate::cli) trait Redrivable: ToJson {
 
 impl<R: ToJson> ToJson for (R, RedriveOutcome) {
     fn to_json(&self) -> Value {
-        let (mut record, outcome) = (self.0.to_json(), &self.1);
+        let mut record = self.0.to_json();
+        let outcome = &self.1;
         if let Value::Object(fields) = &mut record {
             fields.insert("fate".to_owned(), json!(outcome.label()));
             let reason = outcome.withheld().map(Withheld::label);

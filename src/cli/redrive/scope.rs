@@ -95,7 +95,8 @@ mod tests {
             parse_time_ms(&time_text(1_600_000_000_001)),
             Ok(1_600_000_000_001)
         );
-        let (before, parsed) = (now_ms(), parse_time_ms("2h").unwrap());
+        let before = now_ms();
+        let parsed = parse_time_ms("2h").unwrap();
         assert!((before..=now_ms()).contains(&(parsed + 7_200_000)));
         for text in [
             "",

@@ -37,10 +37,8 @@ impl Outcomes {
             .filter(|header| header.is_transactional())
         {
             Some(header) if header.is_control() => {
-                let (ended, is_aborted) = (
-                    self.open.remove(&header.producer_id),
-                    is_abort_marker(&batch.bytes),
-                );
+                let ended = self.open.remove(&header.producer_id);
+                let is_aborted = is_abort_marker(&batch.bytes);
                 self.is_aborted.extend(
                     ended
                         .into_iter()

@@ -90,7 +90,9 @@ impl Omitted {
     pub(in crate::cli) fn text(&self) -> String {
         let mut text = String::new();
         for (reason, count) in &self.withheld {
-            let (records, why, flag) = (counted(*count, "record"), reason.why(), reason.flag());
+            let records = counted(*count, "record");
+            let why = reason.why();
+            let flag = reason.flag();
             let them = if *count == 1 { "it" } else { "them" };
             text += &paragraph(
                 "withheld: ",

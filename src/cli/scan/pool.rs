@@ -88,8 +88,10 @@ impl Pool {
         let confirmed = ConfirmationCache::default();
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
         for _ in 0..workers.min(MAX_WORKERS) {
-            let (shared, waiting) = (Arc::clone(shared), Arc::clone(&waiting));
-            let (confirmed, runtime) = (confirmed.clone(), Handle::current());
+            let shared = Arc::clone(shared);
+            let waiting = Arc::clone(&waiting);
+            let confirmed = confirmed.clone();
+            let runtime = Handle::current();
             spawn_blocking(move || {
                 let worker = Worker {
                     policy: shared.policy.load_full(),
@@ -258,7 +260,8 @@ fn largest_size(
     header: &BatchHeader,
     measured: Option<BatchMaxima>,
 ) -> Size {
-    let (gate, first_bytes) = (violation.limit.gate, violation.size.bytes());
+    let gate = violation.limit.gate;
+    let first_bytes = violation.size.bytes();
     let is_last = |record: RecordSummary| {
         i64::from(record.index) >= i64::from(header.records_count).saturating_sub(1)
     };

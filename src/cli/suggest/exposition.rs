@@ -278,7 +278,8 @@ pub(super) fn family_links(text: &str) -> Vec<FamilyLink> {
 impl MeasuredTopic {
     /// Marks a topic that has sizes about which nothing is known.
     pub(crate) const fn remove_bounds(&mut self) {
-        (self.unmeasured.record, self.unmeasured.uncompressed) = (f64::INFINITY, f64::INFINITY);
+        self.unmeasured.record = f64::INFINITY;
+        self.unmeasured.uncompressed = f64::INFINITY;
     }
 
     fn histogram(&mut self, name: &str) -> &mut Histogram {
@@ -299,7 +300,8 @@ impl MeasuredTopic {
         let bound = largest_batch
             .filter(|_| !traffic.is_compressed)
             .map_or(f64::INFINITY, |(bytes, _)| *bytes as f64);
-        (self.unmeasured.record, self.unmeasured.uncompressed) = (bound, bound);
+        self.unmeasured.record = bound;
+        self.unmeasured.uncompressed = bound;
     }
 }
 
@@ -338,7 +340,8 @@ fn sample(line: &str, label_name: &str) -> Option<Sample> {
 /// Parses a line like [`sample`], with the topic in the label `topic_name`.
 fn sample_by(line: &str, topic_name: &str, label_name: &str) -> Option<Sample> {
     let (_, rest) = line.split_once('{')?;
-    let (mut topic, mut label) = (None, None);
+    let mut topic = None;
+    let mut label = None;
     let mut rest = rest.trim_start();
     while !rest.starts_with('}') {
         let (name, after) = rest.split_once("=\"")?;

@@ -25,8 +25,10 @@ pub(super) struct Gain {
 
 /// Estimates the gain. Returns `None` if it is small or too few records were measured.
 pub(super) fn gain(records: &Histogram, min_measured: f64) -> Option<Gain> {
-    let (mut small, mut large) = (0.0, 0.0);
-    let (mut below, mut counted) = (0, 0.0);
+    let mut small = 0.0;
+    let mut large = 0.0;
+    let mut below = 0;
+    let mut counted = 0.0;
     for (&bound, &at_most) in &records.at_most {
         let count = (at_most - counted).max(0.0);
         if bound <= OFFLOAD_ABOVE_BYTES {
@@ -34,7 +36,8 @@ pub(super) fn gain(records: &Histogram, min_measured: f64) -> Option<Gain> {
         } else {
             large += count * below.max(OFFLOAD_ABOVE_BYTES) as f64;
         }
-        (below, counted) = (bound, at_most);
+        below = bound;
+        counted = at_most;
     }
     large += (records.count - counted).max(0.0) * below as f64;
     let within = records.at_most.range(..=OFFLOAD_ABOVE_BYTES).next_back();

@@ -165,7 +165,8 @@ fn narrower_first<'a>(
 ) -> Vec<(&'a TopicPattern, BTreeSet<&'a String>)> {
     let mut ordered: Vec<(&TopicPattern, BTreeSet<&String>)> = Vec::new();
     for pattern in patterns {
-        let (matcher, text) = (pattern.compile(), pattern.text());
+        let matcher = pattern.compile();
+        let text = pattern.text();
         let matches =
             BTreeSet::from_iter(names.iter().copied().filter(|name| matcher.matches(name)));
         // If two patterns have the same topics today, `*` still covers `ml.*`.

@@ -45,7 +45,8 @@ fn every_increase_of_a_per_topic_counter_includes_the_first_value_of_a_new_serie
     let increase = Regex::new(r"increase\((\w+)(\{[^}]*\})?\[(\w+)\]\)").unwrap();
     let mut checked = 0;
     for alert in rules.split("- alert: ").skip(1) {
-        let (name, alert) = (alert.lines().next().unwrap(), without_spaces(alert));
+        let name = alert.lines().next().unwrap();
+        let alert = without_spaces(alert);
         let found = Vec::from_iter(increase.captures_iter(&alert));
         assert_eq!(found.len(), alert.matches("increase(").count(), "{name}");
         for call in found.iter().filter(|call| has_topic(&call[1])) {

@@ -19,7 +19,8 @@ pub fn budget() -> u64 {
 }
 
 fn yaml(folder: &std::path::Path) -> String {
-    let (store, budget) = (folder.display(), budget());
+    let store = folder.display();
+    let budget = budget();
     format!(
         "memory: {{budget: {budget}}}\nclaim_check:\n  store: file://{store}\n  keys: [{{id: k1, secret: '{SECRET}'}}]\n  grace: 10ms\n\
          rules:\n- name: large\n  topics: ['claims*']\n  limits: {{record_bytes: 64KiB, batch_bytes: 1MiB}}\n  action: offload\n"

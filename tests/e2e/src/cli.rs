@@ -309,7 +309,8 @@ fn a_connection_error_lists_every_bootstrap_server_with_its_own_reason() {
 fn errors_are_printed_as_json_when_json_output_is_requested() {
     let (_dir, bad) = file("mode: on\n");
     let (_other, good) = file("cluster: {bootstrap_servers: ['127.0.0.1:1']}\n");
-    let (bad, good) = (bad.to_str().unwrap(), good.to_str().unwrap());
+    let bad = bad.to_str().unwrap();
+    let good = good.to_str().unwrap();
     for (arguments, code, words) in [
         (vec!["explain", "orders", "--config", bad], 64, "mode"),
         (

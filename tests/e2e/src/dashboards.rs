@@ -61,7 +61,8 @@ fn every_bar_gauge_starts_at_zero_and_names_its_bars_and_a_share_ends_at_one() {
     let gauges = Vec::from_iter(panels().filter(|panel| panel["type"] == "bargauge"));
     assert_eq!(gauges.len(), 4);
     for panel in gauges {
-        let (title, defaults) = (&panel["title"], &panel["fieldConfig"]["defaults"]);
+        let title = &panel["title"];
+        let defaults = &panel["fieldConfig"]["defaults"];
         assert_eq!(defaults["min"], 0, "{title}");
         assert_eq!(
             defaults["max"] == 1,

@@ -94,7 +94,8 @@ fn every_reload_fails_until_the_certificate_matches_its_key() {
 
     let dir = new_dir("reload-tls");
     let certs = Certs::generate(&dir);
-    let (cert, key) = (dir.join("tls.crt"), certs.key("server"));
+    let cert = dir.join("tls.crt");
+    let key = certs.key("server");
     fs::copy(certs.cert("server"), &cert).unwrap();
     let name = unique("sizegate-reload");
     let socket = UnixDatagram::bind_addr(&SocketName::from_abstract_name(&name).unwrap()).unwrap();

@@ -6,7 +6,8 @@ use sizegate_test_support::{Connection, Part, Record, Sizegate, batch};
 
 #[test]
 fn a_wildcard_in_no_proxy_exempts_a_store_at_an_ip_address() {
-    let (broker, s3) = (Broker::healthy(&[("scans", 1, 1_000_000)]), S3::start());
+    let broker = Broker::healthy(&[("scans", 1, 1_000_000)]);
+    let s3 = S3::start();
     let yaml = format!(
         "claim_check:\n{}  keys: [{{id: k1, secret: '{}'}}]\nrules: [{{name: r, topics: [scans], action: offload}}]",
         s3.yaml(),

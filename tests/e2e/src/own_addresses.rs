@@ -113,7 +113,8 @@ fn a_bootstrap_server_that_is_the_proxy_itself_is_rejected_with_file_line_and_ke
 #[test]
 fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
     let first = ports::free_ports(2);
-    let (one, two) = (first, first + 1);
+    let one = first;
+    let two = first + 1;
     let start = |bind: u16, other: u16| {
         Sizegate::builder(&format!("127.0.0.1:{other}"))
             .env("SIZEGATE__LISTENER__BIND", &format!("127.0.0.1:{bind}"))

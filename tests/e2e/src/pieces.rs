@@ -10,7 +10,8 @@ fn sigterm_during_a_partly_received_response_still_delivers_every_byte() {
     let in_pieces = SplittingBroker::start();
     let broker = &in_pieces.broker;
     let mut sizegate = Sizegate::builder(&broker.bootstrap()).start();
-    let (mut clients, mut idle) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut idle = Vec::new();
     for (kind, at) in [("fetch-4", 2000), ("fetch-17", 600_000), ("merged", 20)] {
         let mut whole = Connection::open(sizegate.bootstrap());
         whole.send_bytes(&request(kind, broker, 1, "whole"));

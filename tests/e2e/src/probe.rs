@@ -13,7 +13,8 @@ use sizegate_test_support::{command, lock, scripted};
 /// A cluster acknowledges CreateTopics before its brokers know the topic and its configs.
 #[test]
 fn probe_finds_the_limit_of_its_temporary_topic_despite_lagging_metadata() {
-    let (created, looks) = (Mutex::new(None), AtomicUsize::new(0));
+    let created = Mutex::new(None);
+    let looks = AtomicUsize::new(0);
     let script = move |request: &Request, cluster: &Cluster| {
         let mut cluster = cluster.clone();
         let response = match ApiKey::try_from(request.api_key).ok()? {

@@ -118,11 +118,9 @@ fn a_stricter_overlap_of_patterns_is_shown_by_a_name_that_neither_file_lists() {
         rule("i", "'*.invoice'", 128),
         rule("l", "docs.invoice", 1),
     );
-    let (dead, shop, internal) = (
-        rule("q", "'*.dlq'", 900),
-        rule("s", "'shop.*'", 100),
-        rule("r", "'/.+-internal/'", 900),
-    );
+    let dead = rule("q", "'*.dlq'", 900);
+    let shop = rule("s", "'shop.*'", 100);
+    let internal = rule("r", "'/.+-internal/'", 900);
     for (old, new, example, kib) in [
         (
             docs.clone(),

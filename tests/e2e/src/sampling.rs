@@ -212,7 +212,8 @@ fn an_acknowledged_declared_length_raises_the_largest_sizes_and_no_histogram() {
         ("", 0, Some(("orders", INVALID))),
         (rule, 0, Some(("other", 0))),
     ] {
-        let (mut rig, case) = (Rig::start(yaml), format!("{yaml} {partition} {sibling:?}"));
+        let mut rig = Rig::start(yaml);
+        let case = format!("{yaml} {partition} {sibling:?}");
         rig.send("orders", &small, 1);
         let mut parts = vec![rig.part("orders", partition, &large)];
         parts.extend(sibling.map(|(topic, partition)| rig.part(topic, partition, &small)));
@@ -324,7 +325,8 @@ fn decode_always_measures_large_batches_with_a_cached_shape_or_an_observed_viola
 fn the_measured_bytes_give_the_compression_ratio_of_single_records_and_bursts() {
     let mut rig = Rig::start("");
     assert!(!rig.proxy.metrics().has("measured_wire_bytes_total"));
-    let (mut uncompressed_bytes, mut wire_bytes) = (0, 0);
+    let mut uncompressed_bytes = 0;
+    let mut wire_bytes = 0;
     for (records, times) in [(1, 300), (4_000, 12), (1, 300), (4_000, 12)] {
         let batch = json(Codec::Lz4, &[(records, 200)]);
         uncompressed_bytes += times * batch.uncompressed_bytes();

@@ -120,10 +120,8 @@ fn secret_inputs() -> Vec<(String, &'static str, &'static str)> {
         )
     };
     let endpoint = "endpoint: 'http://127.0.0.1:1'";
-    let (s3, azure) = (
-        format!("{endpoint}, access_key_id: id"),
-        format!("{endpoint}, account_name: a"),
-    );
+    let s3 = format!("{endpoint}, access_key_id: id");
+    let azure = format!("{endpoint}, account_name: a");
     let signing = format!(
         "cluster: {{{SERVERS}}}\nclaim_check:\n  store: s3://b\n  store_options: {{{s3}, secret_access_key: s}}\n  keys:\n  - id: k1\n    SLOT"
     );
@@ -165,7 +163,8 @@ fn filled(template: &str, key: &str, value: &[u8]) -> Vec<u8> {
 #[test]
 fn malformed_passwords_and_tokens_are_never_printed() {
     let mut secrets = Secrets::new();
-    let (mut rejected, mut accepted) = (0, 0);
+    let mut rejected = 0;
+    let mut accepted = 0;
     for (template, key, file_key) in secret_inputs() {
         let secret = if key == "service_account_key" {
             secrets.key.clone()

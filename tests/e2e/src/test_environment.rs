@@ -61,7 +61,8 @@ fn sizegate_has_a_containers_memory_limit_only_if_the_test_gives_it_one() {
         ))
     };
     let env = [("TEST_CGROUP_MOUNT", mount.to_str().unwrap())];
-    let (limited, unlimited) = (check(&env), check(&[]));
+    let limited = check(&env);
+    let unlimited = check(&[]);
     assert!(
         limited.contains("256MiB (the container's limit)"),
         "{limited}"

@@ -162,7 +162,8 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
         let back: Vec<String> = setup.store.keys();
         assert!(keys.iter().all(|key| back.contains(key)), "{back:?}");
         // The two objects may reach the minimum age at different times, so add up the results of several runs.
-        let (mut moved, mut gone) = (0, 0);
+        let mut moved = 0;
+        let mut gone = 0;
         eventually(HANG_TIMEOUT, "both objects are in the trash again", || {
             moved += numbers(&setup.gc(&["--apply"], 0), NUMBERS)[2];
             (moved == 2).then_some(())
@@ -370,7 +371,10 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
     std::thread::scope(|scope| {
         for producer in 0..3 {
             let seeds = 100_000 * (producer + 1)..100_000 * (producer + 2);
-            let (setup, proxy, topic, is_over) = (&setup, &proxy, &topic, &is_over);
+            let setup = &setup;
+            let proxy = &proxy;
+            let topic = &topic;
+            let is_over = &is_over;
             scope.spawn(move || send_twice(setup, proxy, topic, seeds, is_over));
         }
         let count = |found: &Value| numbers(found, NUMBERS);

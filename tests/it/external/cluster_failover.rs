@@ -98,7 +98,8 @@ fn produce_leader_hints_point_to_the_proxy_with_or_without_a_refusal() {
     for version in 3..=13 {
         for refused in [false, true] {
             let case = format!("v{version}, with a refusal: {refused}");
-            let (wrong, own) = (0, trio.led_by(trio.stranger(0)));
+            let wrong = 0;
+            let own = trio.led_by(trio.stranger(0));
             let mut parts = vec![Part::at(&trio.topic, wrong, batch_of_bytes(200).build())];
             if refused {
                 parts.push(Part::at(
@@ -420,10 +421,8 @@ fn reading_ahead_from_several_leaders_misses_nothing_when_partitions_move() {
         );
     }
     let move_away = |partition| {
-        let (old, ids) = (
-            admin::leader(&bootstrap, &topic.name, partition),
-            trio.kafka.node_ids(),
-        );
+        let old = admin::leader(&bootstrap, &topic.name, partition);
+        let ids = trio.kafka.node_ids();
         let other = ids.iter().find(|id| trio.kafka.node(**id) != old);
         admin::move_partition(&bootstrap, &topic.name, partition, *other.unwrap());
     };
@@ -436,7 +435,8 @@ fn reading_ahead_from_several_leaders_misses_nothing_when_partitions_move() {
             .fetch_bytes(12_000);
         let ranges = reader.ranges(&reader.partitions()).await.unwrap();
         move_away(4);
-        let (mut batches, mut read) = (reader.batches(ranges), Vec::new());
+        let mut batches = reader.batches(ranges);
+        let mut read = Vec::new();
         while let Some(batch) = batches.next().await.unwrap() {
             read.push((batch.partition, batch.base_offset));
             if read.len() == 1 {

@@ -49,7 +49,8 @@ fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
     eventually(HANG_TIMEOUT, "all control planes are up", || {
         are_up().then_some(())
     });
-    let (began, before) = (Instant::now(), expired());
+    let began = Instant::now();
+    let before = expired();
     while began.elapsed() < time {
         if !are_up() {
             return false;
@@ -110,11 +111,9 @@ fn tls_is_verified() {
 fn the_client_certificate_is_sent_to_a_broker_that_requires_one() {
     let kafka = secured_kafka();
     let path = |path: std::path::PathBuf| path.display().to_string();
-    let (ca, cert, key) = (
-        path(kafka.certs().ca()),
-        path(kafka.certs().cert("client")),
-        path(kafka.certs().key("client")),
-    );
+    let ca = path(kafka.certs().ca());
+    let cert = path(kafka.certs().cert("client"));
+    let key = path(kafka.certs().key("client"));
     let mut settings = sasl("SCRAM-SHA-512", SCRAM_512_USER);
     settings.push(("CLUSTER__TLS__CA_FILE", &ca));
     let error = Running::start(&kafka.sasl_tls_bootstrap(), &settings).error();
@@ -184,11 +183,9 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
         Connection::open(kafka.bootstrap()).produce(9, -1, &[Part::new(&topic, sent.clone())]);
     assert_eq!(response[0].code, 0);
     let path = |path: std::path::PathBuf| path.display().to_string();
-    let (ca, cert, key) = (
-        path(kafka.certs().ca()),
-        path(kafka.certs().cert("client")),
-        path(kafka.certs().key("client")),
-    );
+    let ca = path(kafka.certs().ca());
+    let cert = path(kafka.certs().cert("client"));
+    let key = path(kafka.certs().key("client"));
     let mut settings = sasl("SCRAM-SHA-256", ACL_TEST_USER);
     settings.extend([
         ("CLUSTER__TLS__CA_FILE", ca.as_str()),

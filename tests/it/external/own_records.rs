@@ -110,7 +110,8 @@ fn records_for_a_missing_topic_are_delivered_once_it_is_created() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let running = running(kafka);
     let producer = running.cluster.producer(ROOM);
-    let (late, here) = (unique("own-late"), kafka.topic("own-here", 1, &[]).name);
+    let late = unique("own-late");
+    let here = kafka.topic("own-here", 1, &[]).name;
     let waiting: Vec<PendingWrite> = (0..10)
         .map(|n| producer.offer(numbered(&late, n)).unwrap())
         .collect();
@@ -133,7 +134,8 @@ fn records_for_a_missing_topic_are_delivered_once_it_is_created() {
 fn a_full_buffer_rejects_writes_immediately_without_affecting_other_producers() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let running = running(kafka);
-    let (absent, here) = (unique("own-absent"), kafka.topic("own-room", 1, &[]).name);
+    let absent = unique("own-absent");
+    let here = kafka.topic("own-room", 1, &[]).name;
     let producer = running.cluster.producer(10_000);
     let mut waiting = Vec::new();
     let refused = loop {

@@ -285,7 +285,8 @@ struct Waiting {
 impl Waiting {
     fn start(sizegate: &Sizegate) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
-        let (bootstrap, over) = (sizegate.bootstrap(), Arc::clone(&is_over));
+        let bootstrap = sizegate.bootstrap();
+        let over = Arc::clone(&is_over);
         let asking = std::thread::spawn(move || {
             while !over.load(Ordering::Relaxed) {
                 sizegate_test_support::admin::fetch_stored(

@@ -145,7 +145,8 @@ fn the_readme_shows_the_real_output_of_the_demo() {
 
 #[test]
 fn the_guide_to_errors_shows_the_real_explanation() {
-    let (dir, guide) = (new_dir("explain"), Guide::read("docs/explain.md"));
+    let dir = new_dir("explain");
+    let guide = Guide::read("docs/explain.md");
     let output = shell(&guide.block("--error")).current_dir(dir).output();
     guide.assert_shows(
         "--error",
@@ -177,7 +178,8 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
             },
         );
         kafka.create_topic("orders", 1, 1, &[]);
-        let (dir, certs) = (new_dir("secured"), kafka.certs());
+        let dir = new_dir("secured");
+        let certs = kafka.certs();
         let files = [
             ("ca.crt", certs.ca()),
             ("tls.crt", certs.cert("server")),

@@ -159,7 +159,8 @@ pub fn load(text: &str) -> Result<Config, String> {
         fs::write(dir.path().join(name), content).unwrap();
     }
     let file = dir.path().join("config");
-    let (overrides, env) = (Overrides::default(), Env::new());
+    let overrides = Overrides::default();
+    let env = Env::new();
     sizegate_config::load(Some(&file), &overrides, &env, sizegate_store::option_name)
         .map_err(|errors| errors.to_string())
 }
@@ -184,7 +185,8 @@ pub fn is_within(path: &str, section: &str) -> bool {
 
 fn collect() -> Vec<Key> {
     let comments = Comments::read();
-    let (defaults, reloads) = (Defaults::observe(), Reloads::observe());
+    let defaults = Defaults::observe();
+    let reloads = Reloads::observe();
     let paths = sizegate_config::known_keys();
     let keys = sizegate_config::key_table().into_iter().map(|key| {
         let path = key.path;

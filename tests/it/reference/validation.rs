@@ -19,7 +19,8 @@ impl Validator {
     /// Compiles a schema, which also validates it against its metaschema.
     fn new(schema: Value) -> Self {
         const URL: &str = "urn:sizegate:schema";
-        let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
+        let mut compiler = boon::Compiler::new();
+        let mut schemas = boon::Schemas::new();
         compiler.add_resource(URL, schema).unwrap();
         let root = compiler.compile(URL, &mut schemas);
         let root = root.unwrap_or_else(|error| panic!("{error:#}"));
@@ -49,10 +50,8 @@ fn yaml_files(directory: &str) -> Vec<String> {
 
 #[test]
 fn the_shipped_configurations_are_valid() {
-    let (file, chart) = (
-        Validator::new(file_schema()),
-        Validator::new(chart_schema()),
-    );
+    let file = Validator::new(file_schema());
+    let chart = Validator::new(chart_schema());
     let mut paths = yaml_files("config");
     paths.push("deploy/compose/sizegate.yaml".to_owned());
     let texts = paths.iter().map(|path| read(path));
@@ -66,10 +65,8 @@ fn the_shipped_configurations_are_valid() {
 
 #[test]
 fn the_charts_own_values_are_valid() {
-    let (file, chart) = (
-        Validator::new(file_schema()),
-        Validator::new(chart_schema()),
-    );
+    let file = Validator::new(file_schema());
+    let chart = Validator::new(chart_schema());
     let mut defaults = yaml::parse(&read("deploy/helm/sizegate/values.yaml")).value;
     defaults["bootstrapServers"] = json!(["a:9092"]);
     let paths = yaml_files("deploy/helm/sizegate/ci");
@@ -82,10 +79,8 @@ fn the_charts_own_values_are_valid() {
 
 #[test]
 fn unusual_spellings_that_sizegate_accepts_are_valid() {
-    let (file, chart) = (
-        Validator::new(file_schema()),
-        Validator::new(chart_schema()),
-    );
+    let file = Validator::new(file_schema());
+    let chart = Validator::new(chart_schema());
     for text in [
         "memory: {budget: 256mib}",
         "memory: {budget: 268435456}",
@@ -124,10 +119,8 @@ fn a_file_may_be_empty_or_use_merge_keys() {
 
 #[test]
 fn mistakes_in_structure_and_keywords_fail_both_schemas() {
-    let (file, chart) = (
-        Validator::new(file_schema()),
-        Validator::new(chart_schema()),
-    );
+    let file = Validator::new(file_schema());
+    let chart = Validator::new(chart_schema());
     for text in [
         "mood: enforce",
         "mode: enforced",

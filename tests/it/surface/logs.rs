@@ -30,7 +30,8 @@ const MACROS: [(&str, usize); 5] = [
 /// Splits the tokens of a macro call into its arguments. `tokens` starts after the opening parenthesis, and
 /// parsing stops at the closing one.
 fn arguments<'a>(tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
-    let (mut arguments, mut depth) = (vec![Vec::new()], 0);
+    let mut arguments = vec![Vec::new()];
+    let mut depth = 0;
     for &token in tokens {
         match token {
             ")" if depth == 0 => break,

@@ -154,7 +154,9 @@ impl Batch {
 
     /// Sets the fields that an idempotent producer sends.
     pub fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> Self {
-        (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
+        self.producer_id = id;
+        self.producer_epoch = epoch;
+        self.base_sequence = base_sequence;
         self
     }
 

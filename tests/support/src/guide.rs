@@ -162,7 +162,8 @@ impl Guide {
 /// Returns whether `shown` is `output` with some parts replaced by `…`.
 pub fn is_abridged(shown: &str, output: &str) -> bool {
     let compact = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let (shown, output) = (compact(shown), compact(output));
+    let shown = compact(shown);
+    let output = compact(output);
     let mut pieces = shown.split('…').map(str::trim);
     let Some(rest) = output.strip_prefix(pieces.next().unwrap()) else {
         return false;

@@ -91,7 +91,8 @@ impl Relay {
     /// Starts a relay in front of a broker.
     pub fn start(broker: &str) -> Self {
         let trap = Arc::<Trap>::default();
-        let (shared, broker) = (Arc::clone(&trap), broker.to_owned());
+        let shared = Arc::clone(&trap);
+        let broker = broker.to_owned();
         let address = tcp::listen(move |client| {
             let link = Link {
                 trap: Arc::clone(&shared),
@@ -116,7 +117,8 @@ impl Relay {
     /// Arms the relay to hold back the next frame that matches `step`. That frame is never forwarded.
     pub fn arm(&self, step: Step) {
         let mut state = self.trap.state.lock().unwrap();
-        (state.armed, state.is_caught) = (Some(step), false);
+        state.armed = Some(step);
+        state.is_caught = false;
     }
 
     /// Changes the treatment of DescribeConfigs, for open connections too.
@@ -263,7 +265,8 @@ impl Link {
 
 /// Removes a response's header, and returns a buffer that starts with it.
 fn take_header(response: &mut Bytes, key: ApiKey, version: i16) -> BytesMut {
-    let (header_version, mut out) = (key.response_header_version(version), BytesMut::new());
+    let header_version = key.response_header_version(version);
+    let mut out = BytesMut::new();
     let header = ResponseHeader::decode(response, header_version).unwrap();
     header.encode(&mut out, header_version).unwrap();
     out
@@ -274,7 +277,8 @@ fn failed(mut response: Bytes, version: i16, error_code: i16) -> Bytes {
     let mut out = take_header(&mut response, ApiKey::DescribeConfigs, version);
     let mut described = DescribeConfigsResponse::decode(&mut response, version).unwrap();
     for result in &mut described.results {
-        (result.error_code, result.configs) = (error_code, Vec::new());
+        result.error_code = error_code;
+        result.configs = Vec::new();
     }
     described.encode(&mut out, version).unwrap();
     out.freeze()

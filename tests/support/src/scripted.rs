@@ -114,8 +114,11 @@ impl Broker {
         listener.set_nonblocking(true).unwrap();
         let current = Arc::new(Mutex::new(Arc::new(cluster.clone())));
         let control_counts = Arc::default();
-        let (received, open, stop) = (Arc::default(), Arc::default(), CancellationToken::new());
-        let (peers, arriving) = (Arc::default(), Arc::<PartialRequests>::default());
+        let received = Arc::default();
+        let open = Arc::default();
+        let stop = CancellationToken::new();
+        let peers = Arc::default();
+        let arriving = Arc::<PartialRequests>::default();
         let free = CancellationToken::new();
         free.cancel();
         let held = Arc::new(Mutex::new(free));
@@ -285,7 +288,8 @@ async fn serve(listener: TcpListener, serving: Arc<ServerState>) {
         let (stream, peer) = listener.accept().await.unwrap();
         serving.peers.lock().unwrap().push(peer);
         stream.set_nodelay(true).unwrap();
-        let (serving, connection) = (Arc::clone(&serving), connections);
+        let serving = Arc::clone(&serving);
+        let connection = connections;
         connections += 1;
         serving.open.fetch_add(1, Ordering::SeqCst);
         tokio::spawn(async move {

@@ -56,7 +56,8 @@ impl StoreLink {
     /// Starts a link to a port on the loopback interface.
     pub fn start(store_port: u16) -> Self {
         let state = Arc::<State>::default();
-        let (watched, shared) = (Arc::clone(&state), Arc::clone(&state));
+        let watched = Arc::clone(&state);
+        let shared = Arc::clone(&state);
         let is_open = move || !watched.is_dropped.load(Relaxed);
         let address = tcp::listen_while(is_open, move |client| {
             tcp::forward(

@@ -56,7 +56,8 @@ pub struct Azurite {
 impl Azurite {
     pub fn start() -> Self {
         let modules = programs::script("install/object-stores.sh", &["azurite"]);
-        let (dir, port) = (new_dir("azurite"), ports::free_ports(1));
+        let dir = new_dir("azurite");
+        let port = ports::free_ports(1);
         let mut command = Command::new("node");
         command.arg(modules.join("azurite/dist/src/blob/main.js"));
         command.args(["--blobHost", "127.0.0.1", "--blobPort", &port.to_string()]);

@@ -135,7 +135,8 @@ pub fn answer_during(
     let full_batch = predicted
         .filter(|found| found.refusal().is_none())
         .and_then(|found| FullBatch::with_record(&case, found)?.describe(&case));
-    let (profile, needs) = (question.profile(), case.needs());
+    let profile = question.profile();
+    let needs = case.needs();
     if let Some((refusal, rule)) = full_batch.zip(profile.raising_rule(&needs)) {
         notes.push(format!(
             "{refusal} That does not apply if another setting keeps its batches smaller. {rule}"

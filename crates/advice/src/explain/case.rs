@@ -32,7 +32,8 @@ pub(super) struct Case<'a> {
 
 impl<'a> Case<'a> {
     pub(super) fn new(question: &'a Question, facts: &'a ExplainInputs<'a>) -> Self {
-        let (producer, topic) = (&question.producer, (facts.topics)(&question.topic));
+        let producer = &question.producer;
+        let topic = (facts.topics)(&question.topic);
         let client = facts.policy.client_rules(Client {
             client_id: question.client_id.as_deref(),
             principal: producer.principal.as_deref(),
@@ -40,7 +41,8 @@ impl<'a> Case<'a> {
         });
         let mut policy = facts.policy.for_client(&question.topic, &client);
         if producer.has_old_format {
-            (policy.offload, policy.side_topic) = (None, None);
+            policy.offload = None;
+            policy.side_topic = None;
         }
         let settings_of =
             |name: &str| (facts.topics)(name).map_or(SettingsLookup::Absent, |it| it.settings);

@@ -129,7 +129,8 @@ pub(super) enum Cure {
 impl Cure {
     /// Returns the cure for one of sizegate's limits, which is raised at its source.
     pub(super) fn of_limit(limit: &Limit, topic: &str, size_bytes: u64, wire_bytes: u64) -> Self {
-        let (gate, name) = (limit.gate, limit.name.as_deref().unwrap_or(LIMITS));
+        let gate = limit.gate;
+        let name = limit.name.as_deref().unwrap_or(LIMITS);
         // A limit of the `limits` section is overridden in a rule, so that it still applies to the other topics.
         let in_rule = |rule: &str, topic: &str| match rule {
             LIMITS => Target::RuleFor(topic.to_owned(), RuleKey::Limit(gate)),

@@ -104,7 +104,9 @@ impl Row {
     ) -> Self {
         let outcome =
             limit_bytes.map_or(CheckOutcome::Unknown, |limit| compare(size_bytes, limit, 0));
-        let (what, source, note) = (what.to_owned(), source.to_owned(), String::new());
+        let what = what.to_owned();
+        let source = source.to_owned();
+        let note = String::new();
         let check = Check {
             by,
             what,
@@ -392,7 +394,8 @@ fn broker_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
         .filter(|codec| record.codec != Some(*codec))
     {
         let bytes = record.uncompressed_bytes;
-        let (mut stored, mut label) = (message(bytes, Gate::Uncompressed), "uncompressed");
+        let mut stored = message(bytes, Gate::Uncompressed);
+        let mut label = "uncompressed";
         if codec != Codec::None {
             // Incompressible data grows slightly: gzip adds about 300 bytes to 1 MiB of random data.
             let max_bytes = bytes.saturating_add(bytes / 1000).saturating_add(64);

@@ -16,7 +16,8 @@ pub(super) fn for_prediction(case: &Case<'_>, prediction: &Prediction) -> Option
     if case.question.producer.has_old_format {
         return None;
     }
-    let (question, first) = (case.question, prediction.refusal()?);
+    let question = case.question;
+    let first = prediction.refusal()?;
     let is_divertible =
         first.check.by == Party::Sizegate && !matches!(first.gate?, Gate::Frame | Gate::Codec);
     let is_handled = case.policy.side_topic.is_some() || case.placement.is_some();

@@ -115,7 +115,8 @@ fn predict_small_records(case: &Case<'_>, bytes: u64) -> Prediction {
 /// is for small records: a full batch if the producer's limit sizes it, and otherwise one of the refused size.
 pub(super) fn predict_refused_batch(case: &Case<'_>) -> Option<Prediction> {
     case.policy.offload.as_ref()?;
-    let (producer, needs) = (&case.question.producer, case.needs());
+    let producer = &case.question.producer;
+    let needs = case.needs();
     let refused_bytes = producer.refused_batch_bytes?;
     let default_bytes = needs.rule.map(|_| case.question.profile().default_bytes);
     let bytes = needs

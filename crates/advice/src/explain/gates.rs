@@ -31,14 +31,15 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
     let Some(inherited) = &case.policy.inherited else {
         return predict_under(case, prediction);
     };
-    let (record, first_row) = (prediction.record, prediction.rows.len());
+    let record = prediction.record;
+    let first_row = prediction.rows.len();
     let mut inheriting = case.with_policy(TopicPolicy::clone(inherited));
     let mut observed = limit_rows(&inheriting, &record);
     let mut unchanged = case.with_policy(case.policy.clone());
     if case.policy.offload.is_some() && case.policy.action != Action::Observe {
         // The inherited limits decide what is offloaded. If that cannot meet them, the batch stays unchanged if it may.
-        (inheriting.policy.action, inheriting.policy.offload) =
-            (case.policy.action, case.policy.offload.clone());
+        inheriting.policy.action = case.policy.action;
+        inheriting.policy.offload = case.policy.offload.clone();
         predict_under(&inheriting, prediction);
         if !prediction
             .rows
@@ -49,11 +50,9 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
             return;
         }
         prediction.rows.truncate(first_row);
-        (
-            prediction.offloaded,
-            prediction.forwarded,
-            prediction.remark,
-        ) = (None, Some(record), None);
+        prediction.offloaded = None;
+        prediction.forwarded = Some(record);
+        prediction.remark = None;
         if !limit_rows(case, &record).iter().any(|row| row.is(Refuses)) {
             unchanged.policy.offload = None;
         }
@@ -78,7 +77,8 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
 
 /// Adds the checks of the case's policy, without the limits that it only inherits.
 fn predict_under(case: &Case<'_>, prediction: &mut Prediction) {
-    let (record, policy) = (prediction.record, &case.policy);
+    let record = prediction.record;
+    let policy = &case.policy;
     let mut frame = frame_row(
         case,
         &record,
@@ -125,7 +125,8 @@ fn violations(
     record: &EstimatedRecord,
     value_bytes: Option<u64>,
 ) -> Vec<Violation> {
-    let (policy, facts) = (&case.policy, record.facts());
+    let policy = &case.policy;
+    let facts = record.facts();
     let value = value_bytes.and_then(|limit_bytes| {
         let over = SizeViolation {
             gate: Gate::Value,
@@ -185,7 +186,8 @@ fn limit_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
 fn rows(case: &Case<'_>, record: &EstimatedRecord, found: &[Violation]) -> Vec<Row> {
     let policy = &case.policy;
     let violated = |violation: &Violation| {
-        let (limit, size_bytes) = (&violation.limit, violation.size.bytes());
+        let limit = &violation.limit;
+        let size_bytes = violation.size.bytes();
         let mut row = gate_row(case, record, limit, size_bytes);
         row.check.outcome = compare(size_bytes, limit.value, record.spread_at(limit.gate));
         if violation.record.is_none() && matches!(limit.gate, Gate::Batch | Gate::Uncompressed) {
@@ -252,7 +254,8 @@ fn rows(case: &Case<'_>, record: &EstimatedRecord, found: &[Violation]) -> Vec<R
 }
 
 fn gate_row(case: &Case<'_>, record: &EstimatedRecord, limit: &Limit, size_bytes: u64) -> Row {
-    let (gate, source) = (limit.gate, GateLimit::of(limit).source_text());
+    let gate = limit.gate;
+    let source = GateLimit::of(limit).source_text();
     let mut row = Row::new(
         Party::Sizegate,
         &format!("gate {gate}"),
@@ -281,7 +284,8 @@ fn gate_row(case: &Case<'_>, record: &EstimatedRecord, limit: &Limit, size_bytes
 
 /// Compares a value with the rule's `offload.max_bytes`.
 fn offload_maximum_row(case: &Case<'_>, record: &EstimatedRecord) -> Option<Row> {
-    let (limit, size_bytes) = (case.policy.offload_maximum.as_ref()?, record.value_bytes?);
+    let limit = case.policy.offload_maximum.as_ref()?;
+    let size_bytes = record.value_bytes?;
     let mut row = gate_row(case, record, limit, size_bytes);
     row.check.outcome = compare(size_bytes, limit.value, record.spread_at(limit.gate));
     row.check.source = format!("{OFFLOAD_MAX_BYTES} of {}", row.check.source);
@@ -331,7 +335,8 @@ fn offload(case: &Case<'_>, prediction: &mut Prediction, mut rows: Vec<Row>) -> 
     let Some((count, after)) = offloaded::estimate(case, &record) else {
         return limit_rows(case, &record);
     };
-    (prediction.offloaded, prediction.forwarded) = (Some(count), Some(after));
+    prediction.offloaded = Some(count);
+    prediction.forwarded = Some(after);
     let mut remaining = limit_rows(case, &after);
     remaining.retain(|row| !row.is(Passes) && !row.is(Unknown));
     let is_wire = |row: &Row| row.gate == Some(Gate::Batch);
@@ -360,10 +365,8 @@ fn offload(case: &Case<'_>, prediction: &mut Prediction, mut rows: Vec<Row>) -> 
 
 /// Diverts the records or splits their batch, or states why neither is possible.
 fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
-    let (record, side) = (
-        prediction.record,
-        case.policy.side_topic.as_deref().unwrap_or_default(),
-    );
+    let record = prediction.record;
+    let side = case.policy.side_topic.as_deref().unwrap_or_default();
     // A topic that stores batches uncompressed has no room for a record that fits only when it is compressed.
     let is_stored_plain =
         case.topic.as_ref().and_then(TopicFacts::stored_codec) == Some(Codec::None);

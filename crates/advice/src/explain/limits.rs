@@ -236,7 +236,9 @@ pub(super) fn setting_name(limit: &Limit) -> String {
 /// Describes the batch gate: the smallest of the configured limit, the topic's own limit and the limits derived from
 /// its family.
 fn batch_limit(case: &Case<'_>) -> GateLimit {
-    let (question, facts, policy) = (case.question, case.facts, &case.policy);
+    let question = case.question;
+    let facts = case.facts;
+    let policy = &case.policy;
     let limit = policy.batch_limit(case.tightest);
     let limit = limit.as_ref();
     let in_force = limit.map(|limit| limit.value);

@@ -26,8 +26,10 @@ pub(super) struct Misfits {
 }
 
 pub(super) fn misfits(case: &Case<'_>, prediction: &Prediction) -> Misfits {
-    let (policy, topic) = (case.facts.policy, &case.question.topic);
-    let (mut found, mut has_detected) = (Misfits::default(), false);
+    let policy = case.facts.policy;
+    let topic = &case.question.topic;
+    let mut found = Misfits::default();
+    let mut has_detected = false;
     let Some(stored) = prediction.forwarded else {
         return found;
     };
@@ -147,7 +149,8 @@ pub(super) fn cures(original: &Case<'_>, changed: &Case<'_>) -> Vec<Cure> {
     let owner = policy.rule_owner(&changed.question.topic, &ClientRules::default());
     let mut cures = Vec::new();
     for reach in policy.reachable_members(owner, Family::enforces) {
-        let (main, member) = (&*reach.family.main, &*reach.member.topic);
+        let main = &*reach.family.main;
+        let member = &*reach.member.topic;
         let gaps_in =
             |case: &Case<'_>| gaps(case.facts.policy, main, member, |name| learned(case, name));
         let before = gaps_in(original);

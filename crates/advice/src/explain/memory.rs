@@ -62,10 +62,8 @@ pub(super) fn request_row(
  // A family's limit applies to each record, so the header of a larger batch does not decide.
  && (policy.judge_wire(&record.facts(), case.own, case.tightest).is_some() || policy.judge_batch(&record.facts(),
  case.tightest).is_none());
-    let (bytes, max_bytes) = (
-        record.request_bytes.saturating_add(4),
-        Ceiling::Buffering.bytes(case.facts.config),
-    );
+    let bytes = record.request_bytes.saturating_add(4);
+    let max_bytes = Ceiling::Buffering.bytes(case.facts.config);
     (bytes > max_bytes && !is_decided && policy.action != Action::Observe).then(|| {
         let row = Row::new(
             Party::Sizegate,

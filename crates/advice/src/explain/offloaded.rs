@@ -57,10 +57,8 @@ pub(super) fn estimate(
 
 /// Returns the batch with every value replaced by a ticket.
 fn with_tickets(case: &Case<'_>, record: &EstimatedRecord) -> Option<EstimatedRecord> {
-    let (offload, claim) = (
-        case.policy.offload.as_ref()?,
-        case.facts.config.claim_check.as_ref()?,
-    );
+    let offload = case.policy.offload.as_ref()?;
+    let claim = case.facts.config.claim_check.as_ref()?;
     let store = match offload.store {
         StoreKind::Age => claim.store.to_string(),
         StoreKind::Reference => claim.reference_store.as_ref()?.uri.to_string(),

@@ -188,7 +188,8 @@ impl EstimatedRecord {
 
 /// Returns the smallest number for which `is_enough` holds, or `max` if no smaller one does.
 pub(super) fn smallest(max: u64, mut is_enough: impl FnMut(u64) -> bool) -> u64 {
-    let (mut low, mut high) = (0_u64, max);
+    let mut low = 0_u64;
+    let mut high = max;
     while low < high {
         let middle = low.midpoint(high);
         if is_enough(middle) {

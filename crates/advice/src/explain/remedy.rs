@@ -115,7 +115,8 @@ fn broker(case: &Case<'_>) -> (AdviceState, String) {
                 .to_owned(),
         );
     }
-    let (bytes, source) = (grouped(setting.value()), setting.source().text());
+    let bytes = grouped(setting.value());
+    let source = setting.source().text();
     (
         Fine,
         format!(
@@ -125,9 +126,8 @@ fn broker(case: &Case<'_>) -> (AdviceState, String) {
 }
 
 fn compression(prediction: &Prediction) -> (AdviceState, String) {
-    let (record, refusals) = (&prediction.record, || {
-        prediction.with(CheckOutcome::Refuses)
-    });
+    let record = &prediction.record;
+    let refusals = || prediction.with(CheckOutcome::Refuses);
     let is_on_wire = |row: &Row| matches!(row.gate, Some(Gate::Batch | Gate::Frame));
     let text = match (
         refusals().find(|row| !is_on_wire(row)),
@@ -167,7 +167,8 @@ fn compression(prediction: &Prediction) -> (AdviceState, String) {
 }
 
 fn members(case: &Case<'_>, caveats: &[String]) -> (AdviceState, String) {
-    let (families, topic) = (case.facts.policy.families(), &case.question.topic);
+    let families = case.facts.policy.families();
+    let topic = &case.question.topic;
     let text = if !caveats.is_empty() {
         caveats.join(" ")
     } else if families.of_main(topic).is_some() {

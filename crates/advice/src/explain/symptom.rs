@@ -59,7 +59,8 @@ pub(super) fn describe(case: &Case<'_>, prediction: &Prediction) -> String {
 
 /// Returns the message with which a library itself rejects a record.
 fn own_text(library: Library, row: &Row) -> String {
-    let (size, limit) = (row.check.size_bytes, row.check.limit_bytes.unwrap_or(0));
+    let size = row.check.size_bytes;
+    let limit = row.check.limit_bytes.unwrap_or(0);
     let serialized = format!("The message is {size} bytes when serialized which is larger than");
     match library {
         _ if matches!(row.cure, Some(Cure::Raise(Target::Buffer, _))) => {

@@ -49,7 +49,8 @@ fn is_plain_acceptance(case: &Case<'_>, prediction: &Prediction) -> bool {
 }
 
 fn outcome(case: &Case<'_>, prediction: &Prediction, outages: &[&Outage]) -> String {
-    let (record, topic) = (&prediction.record, &case.question.topic);
+    let record = &prediction.record;
+    let topic = &case.question.topic;
     let what = match record.records {
         _ if prediction.is_of_small_records => "a full batch of small records".to_owned(),
         1 => "the record".to_owned(),
@@ -138,10 +139,8 @@ fn given_sizes(prediction: &Prediction) -> String {
 }
 
 fn excess(check: &Check) -> String {
-    let (size, limit) = (
-        grouped(check.size_bytes),
-        grouped(check.limit_bytes.unwrap_or(0)),
-    );
+    let size = grouped(check.size_bytes);
+    let limit = grouped(check.limit_bytes.unwrap_or(0));
     format!(
         "counts as {size} bytes for {}, which allows {limit} ({})",
         check.what, check.source
@@ -155,7 +154,8 @@ fn refusal(
     what: &str,
     outages: &[&Outage],
 ) -> String {
-    let (record, party) = (&prediction.record, party_name(first.check.by));
+    let record = &prediction.record;
+    let party = party_name(first.check.by);
     let ticket = record
         .value_bytes
         .filter(|_| first.has_ticket)

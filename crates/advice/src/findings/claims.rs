@@ -193,7 +193,8 @@ fn short_retention(
     ];
     let (why, fix) = match need.needed.zip(need.advised()) {
         Some((needed, advised)) => {
-            let (needed, advised) = (format_days(needed), format_days(advised));
+            let needed = format_days(needed);
+            let advised = format_days(advised);
             (
                 format!(
                     "A ticket can remain in the topic for retention.ms plus segment.ms. With one day for clock skew, its \

@@ -176,7 +176,8 @@ fn without_sizes_only_the_limits_are_explained() {
         ..Question::default()
     };
     let answer = answered("", vec![own("orders", 2 * MIB)], 50_000_000, &question);
-    let (text, found) = (answer.details(), answer);
+    let text = answer.details();
+    let found = answer;
     assert_eq!(
         (found.passes, found.checks.len(), found.remedy.len()),
         (None, 0, 0)

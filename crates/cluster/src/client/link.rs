@@ -148,7 +148,8 @@ impl Link {
         self.reauthenticate_when_due(deadline).await?;
         let api = ApiKey::Metadata;
         let version = self.connection.version(api, responses::METADATA_VERSIONS)?;
-        let (connection, rejections) = (&mut self.connection, self.rejections.as_deref());
+        let connection = &mut self.connection;
+        let rejections = self.rejections.as_deref();
         if rejections.is_some_and(|known| known.is_paused(&connection.peer, clock::now())) {
             return Err(connection.closed_at(api));
         }
@@ -237,7 +238,8 @@ impl Link {
             return result;
         }
         let sasl = Arc::clone(&self.connection.sasl);
-        let (peer, credentials) = (self.connection.peer.clone(), sasl.load_full());
+        let peer = self.connection.peer.clone();
+        let credentials = sasl.load_full();
         let link = Box::pin(Self::open(
             &self.connector,
             &peer,

@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn after_five_closes_an_address_gets_one_request_in_five_minutes() {
-        let (rejections, start) = (Rejections::default(), Instant::now());
+        let rejections = Rejections::default();
+        let start = Instant::now();
         let sent = requests_in(&rejections, start, 1_000);
         assert_eq!(sent, [0, 1, 2, 3, 4, 304, 604, 904]);
         assert!(!rejections.is_paused(&address(2), start));
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn a_reload_allows_one_request_and_an_outage_starts_the_count_again() {
-        let (rejections, start) = (Rejections::default(), Instant::now());
+        let rejections = Rejections::default();
+        let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         requests_in(&rejections, start, 10);
         rejections.retry_now();

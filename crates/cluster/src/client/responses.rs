@@ -130,7 +130,8 @@ impl<'a> MetadataTopic<'a> {
     }
 
     fn each_partition(&self) -> impl Iterator<Item = MetadataPartition> + use<'a> {
-        let (mut r, version) = (Reader::new(self.partition_bytes), self.version);
+        let mut r = Reader::new(self.partition_bytes);
+        let version = self.version;
         // The partitions have already been validated.
         (0..self.partitions).map_while(move |_| read_partition(&mut r, version).ok())
     }

@@ -24,7 +24,8 @@ impl Cluster {
 fn advice(offered: &Versions) -> Vec<String> {
     let mut offered = Vec::from_iter(offered.iter().map(|(key, (_, max))| (*key, *max)));
     offered.sort_unstable();
-    let (mut unknown, mut capped) = (Vec::new(), Vec::new());
+    let mut unknown = Vec::new();
+    let mut capped = Vec::new();
     for (key, version) in offered {
         if api::is_newer_key(key) {
             unknown.push(key.to_string());
@@ -61,7 +62,9 @@ mod tests {
 
     #[test]
     fn new_apis_and_capped_versions_are_named_but_not_a_vendors_own_apis() {
-        let (heartbeat, automq, confluent) = (12, 501, 10_000);
+        let heartbeat = 12;
+        let automq = 501;
+        let confluent = 10_000;
         let usual = [(0, (3, 13)), (heartbeat, (0, 99)), (94, (0, 9))];
         let vendors = [(automq, (0, 1)), (confluent, (0, 1))];
         let mut offered = Versions::from_iter(usual.into_iter().chain(vendors));

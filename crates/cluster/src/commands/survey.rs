@@ -133,7 +133,8 @@ impl Cluster {
         &self,
         absent: &[String],
     ) -> Result<Vec<String>, CallError> {
-        let (control_plane, mut unreadable) = (&self.0.control_plane, Vec::new());
+        let control_plane = &self.0.control_plane;
+        let mut unreadable = Vec::new();
         for names in absent.chunks(TOPICS_PER_REQUEST) {
             let deadline = deadline_in(OPEN_TIMEOUT);
             let mut link = control_plane.open_unless_degraded(deadline).await?;
@@ -325,8 +326,11 @@ async fn describe_topics(
     commands: &Commands,
 ) -> Result<(), CallError> {
     let all = facts.topics.len();
-    let (mut forbidden, mut failed, mut deleted) = (Vec::new(), Vec::new(), HashSet::new());
-    let (mut not_offered, mut without_limit) = (None, Vec::new());
+    let mut forbidden = Vec::new();
+    let mut failed = Vec::new();
+    let mut deleted = HashSet::new();
+    let mut not_offered = None;
+    let mut without_limit = Vec::new();
     let mut shared = SharedSettings::default();
     for page in facts.topics.chunks_mut(TOPICS_PER_REQUEST) {
         let resources = page
@@ -429,7 +433,9 @@ async fn describe_brokers(
             (node_id, address, response)
         });
     }
-    let (mut forbidden, mut not_offered, mut lacks_limit) = (Vec::new(), None, false);
+    let mut forbidden = Vec::new();
+    let mut not_offered = None;
+    let mut lacks_limit = false;
     while let Some(Ok((node_id, address, response))) = requests.join_next().await {
         let mut broker = BrokerFacts {
             node_id,

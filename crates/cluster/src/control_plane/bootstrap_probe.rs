@@ -54,7 +54,8 @@ pub(crate) async fn run(control_plane: &ControlPlane, connector: &Connector) {
 
 /// Asks the bootstrap servers that connections of this kind use, if that is possible and can tell anything new.
 async fn ask(control_plane: &ControlPlane, source: Source, connector: &Connector) -> Answers {
-    let (status, topology) = (&control_plane.status, &control_plane.topology);
+    let status = &control_plane.status;
+    let topology = &control_plane.topology;
     let may_ask = match source {
         Source::ControlPlane => status.has_refreshed() && !status.is_degraded(),
         Source::Session => {

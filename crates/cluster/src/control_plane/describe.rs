@@ -105,7 +105,8 @@ pub(crate) async fn describe(
         .filter(|result| result.resource_type == RESOURCE_TOPIC)
         .map(|result| (result.resource_name.as_str(), result))
         .collect();
-    let (mut shared, mut last_read) = (SharedSettings::default(), None);
+    let mut shared = SharedSettings::default();
+    let mut last_read = None;
     let mut outcomes = Vec::with_capacity(topics.len());
     for topic in topics {
         let Some(result) = by_name.remove(&*topic.name) else {

@@ -68,7 +68,8 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
             .await
             .is_ok()
         {
-            (link, pace) = (None, Pace::Immediate);
+            link = None;
+            pace = Pace::Immediate;
             // Limits the rate of early refreshes.
             sleep(INITIAL_BACKOFF.saturating_sub(clock::since(started))).await;
         }

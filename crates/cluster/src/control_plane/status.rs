@@ -245,7 +245,8 @@ impl StatusTracker {
             tracing::info!("control plane is up: topics and limits are read from Kafka");
         }
         logged.was_up = true;
-        (logged.cause, logged.has_listed_features) = (None, false);
+        logged.cause = None;
+        logged.has_listed_features = false;
         logged.login_failures.clear();
         self.is_degraded.store(false, Relaxed);
         is_first

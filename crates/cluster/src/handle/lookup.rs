@@ -266,10 +266,8 @@ impl Cluster {
             reply,
         };
         // A move ends the queries in flight, including the one that discovers it.
-        let (generation, deadline) = (
-            control_plane.identity.generation(),
-            deadline_in(LOOKUP_TIMEOUT),
-        );
+        let generation = control_plane.identity.generation();
+        let deadline = deadline_in(LOOKUP_TIMEOUT);
         match self.ask(&query).await {
             Err(_) if generation != control_plane.identity.generation() => {
                 let again = tokio::time::timeout_at(deadline, self.ask(&query)).await;

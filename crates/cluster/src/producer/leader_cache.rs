@@ -143,7 +143,8 @@ impl LeaderCache {
 
     fn read(&self, metadata: &Metadata) -> Result<Leaders, LeaderError> {
         let nodes: BTreeMap<i32, HostPort> = metadata.nodes().into_iter().collect();
-        let (mut error_code, mut leaders) = (None, Leaders::default());
+        let mut error_code = None;
+        let mut leaders = Leaders::default();
         metadata.for_each_topic(|entry| {
             if entry.name == Some(&*self.topic) {
                 error_code = Some(entry.error_code);

@@ -137,7 +137,8 @@ impl PartitionWriter {
     /// in smaller batches.
     async fn deliver(&mut self, batch: Vec<QueuedRecord>) -> Vec<QueuedRecord> {
         let mut backoff = BACKOFF;
-        let (mut is_first_attempt, started) = (true, Instant::now());
+        let mut is_first_attempt = true;
+        let started = Instant::now();
         loop {
             let error = match self.attempt(&batch).await {
                 Ok(first) => {

@@ -113,7 +113,8 @@ impl Batches<'_> {
     /// # Errors
     /// See [`ReadError`].
     pub async fn next(&mut self) -> Result<Option<StoredBatch>, ReadError> {
-        let (mut idle_since, mut answered) = (Instant::now(), None::<(_, Outcome)>);
+        let mut idle_since = Instant::now();
+        let mut answered = None::<(_, Outcome)>;
         while let Some(cursor) = self.cursors.front_mut() {
             if let Some(batch) = cursor.pop() {
                 return Ok(Some(batch));

@@ -108,7 +108,8 @@ impl TopicReader {
                 last_offsets.push(range.newest(1));
             }
         }
-        let (mut last_batches, mut recent) = (self.batches(last_offsets), Vec::new());
+        let mut last_batches = self.batches(last_offsets);
+        let mut recent = Vec::new();
         while let Some(batch) = last_batches.next().await? {
             let header = BatchHeader::read(&batch.bytes);
             if header.is_ok_and(|header| header.max_timestamp_ms >= since_ms) {

@@ -52,12 +52,11 @@ pub(super) fn plan(
         .checked_div(MIN_PART_BYTES.max(sizes.batch_bytes));
     let max_leaders = max_leaders.unwrap_or(0).max(1) as usize;
     // Each leader has its unread cursors, and the bytes that were read ahead from it.
-    let (mut leaders, mut held_bytes) = (Vec::<(Option<i32>, Vec<usize>, usize)>::new(), 0_usize);
+    let mut leaders = Vec::<(Option<i32>, Vec<usize>, usize)>::new();
+    let mut held_bytes = 0_usize;
     for (index, cursor) in cursors.iter().enumerate().take(MAX_PARTITIONS) {
-        let (leader, ahead_bytes) = (
-            leader_of(cursor.partition),
-            cursor.ahead_bytes.filter(|_| index > 0),
-        );
+        let leader = leader_of(cursor.partition);
+        let ahead_bytes = cursor.ahead_bytes.filter(|_| index > 0);
         held_bytes = held_bytes.saturating_add(ahead_bytes.unwrap_or(0));
         if leaders.len() < max_leaders && leaders.iter().all(|it| it.0 != leader) {
             leaders.push((leader, Vec::new(), 0));

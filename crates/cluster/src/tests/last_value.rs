@@ -44,7 +44,8 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
     for (what, api, reply) in script {
         let is_on = Arc::new(AtomicBool::new(false));
         let has_failed = Arc::new(AtomicBool::new(false));
-        let (on, failed) = (Arc::clone(&is_on), Arc::clone(&has_failed));
+        let on = Arc::clone(&is_on);
+        let failed = Arc::clone(&has_failed);
         let broker = start_scripted(move |received| {
             let fails = received.api_key == api as i16 && on.load(Relaxed);
             failed.fetch_or(fails, Relaxed);

@@ -22,10 +22,8 @@ fn start(closes: bool) -> (Broker, Arc<AtomicBool>, Running) {
     });
     let config = config_for(&broker);
     let running = run(&config);
-    let (cluster, connector) = (
-        running.cluster.clone(),
-        Connector::new(&config.cluster).unwrap(),
-    );
+    let cluster = running.cluster.clone();
+    let connector = Connector::new(&config.cluster).unwrap();
     tokio::spawn(async move { cluster.watch_health(&connector).await });
     (broker, closes, running)
 }
@@ -45,7 +43,8 @@ async fn check_until(running: &Running, broker: &Broker, api: ApiKey, further: u
 #[tokio::test]
 async fn a_paused_check_sends_only_api_versions_and_withdraws_the_trust_in_its_broker() {
     let (broker, closes, running) = start(true);
-    let (address, control_plane) = (address_of(&broker), &running.cluster.0.control_plane);
+    let address = address_of(&broker);
+    let control_plane = &running.cluster.0.control_plane;
     let is_paused = || control_plane.rejections.is_paused(&address, clock::now());
     running.until("requests are paused", |_| is_paused()).await;
     // Wait for the in-flight requests to arrive.

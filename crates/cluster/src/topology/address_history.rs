@@ -164,7 +164,8 @@ mod tests {
 
     /// Records broker 1 at each port after that many milliseconds. Returns the ports 1 and 2 that it has left by then.
     fn left_after(lists: &[(u64, u16)]) -> Vec<u16> {
-        let (mut history, start) = (AddressHistory::default(), Instant::now());
+        let mut history = AddressHistory::default();
+        let start = Instant::now();
         for (ms, port) in lists {
             history.record(1, &at(*port), start + Duration::from_millis(*ms));
         }

@@ -33,7 +33,8 @@ impl Topology {
     pub(crate) fn candidates(&mut self, source: Source) -> Vec<HostPort> {
         let is_busy = self.is_busy();
         let listener = self.listener_mut(source);
-        let (servers, known) = (&*listener.bootstrap_servers, &*listener.known());
+        let servers = &*listener.bootstrap_servers;
+        let known = &*listener.known();
         let candidates = match source {
             Source::ControlPlane => listener.ranking.order(&[servers, known].concat(), &[]),
             Source::Session if is_busy => listener.ranking.order(known, servers),

@@ -42,7 +42,8 @@ impl Rebuilds {
     fn follow(&mut self, now: Instant) -> Verdict {
         let is_recent = |at: Instant| now.saturating_duration_since(at) < MIN_REBUILD_INTERVAL;
         if !self.moved_at.is_some_and(is_recent) {
-            (self.moved_at, self.changes) = (Some(now), 1);
+            self.moved_at = Some(now);
+            self.changes = 1;
             return Verdict::Move { is_rebuilt: true };
         }
         self.changes = self.changes.saturating_add(1);
@@ -58,10 +59,8 @@ impl Topology {
     /// Judges a report with another cluster id. `probe` is `None` for a single response, and otherwise says that no bootstrap
     /// server has contradicted the report.
     fn judge(&mut self, report: &Report, probe: Option<KnownBrokers>, now: Instant) -> Verdict {
-        let (listener, is_for_client) = (
-            self.listener(report.source),
-            report.source == Source::Session,
-        );
+        let listener = self.listener(report.source);
+        let is_for_client = report.source == Source::Session;
         // A client needs its answer now, whereas the control plane first asks all bootstrap servers.
         let follows = listener.bootstrap_servers.contains(&report.server)
             && !self.is_busy()
@@ -170,7 +169,8 @@ impl Topology {
                 self.outcome.actions.push(Action::Move(self.generation));
                 self.adopt(id);
                 self.is_from_clients = self.is_clients_listener(report.source);
-                (self.rejected, self.disagreement) = (None, None);
+                self.rejected = None;
+                self.disagreement = None;
                 self.taken_over.clear();
                 self.forget_brokers();
                 self.outcome.actions.push(Action::UpdateBrokers);

@@ -43,7 +43,8 @@ impl Session {
 
     /// Records that a Metadata response on the session's connection was admitted in this generation.
     pub(crate) const fn admit(&mut self, generation: Generation) {
-        (self.generation, self.is_admitted) = (generation, true);
+        self.generation = generation;
+        self.is_admitted = true;
     }
 
     /// Returns whether the session's connection is known to lead to the cluster that the replica serves.

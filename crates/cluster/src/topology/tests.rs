@@ -325,7 +325,8 @@ impl Replica {
 
     /// Supplies a response, and checks that a rebuild is followed. Returns whether the response may be used.
     fn respond(&mut self, report: &Report) -> bool {
-        let (known, id) = (self.known(report.source), report.id.clone().unwrap());
+        let known = self.known(report.source);
+        let id = report.id.clone().unwrap();
         let is_rebuild = report.generation == self.generation
             && self.id().is_some_and(|own| own != id)
             && known.contains(&report.server)
@@ -335,7 +336,8 @@ impl Replica {
             .iter()
             .skip(1)
             .filter(|(at, _)| self.at.now - *at < MINUTE);
-        let (recent_ids, generation) = (recent.count(), self.generation);
+        let recent_ids = recent.count();
+        let generation = self.generation;
         let is_earlier = self.ids.iter().any(|(_, earlier)| *earlier == id);
         self.reports.push(report.clone());
         let is_used = self.supply(Event::Response(report)).rejection.is_none();
@@ -368,10 +370,8 @@ impl Replica {
     /// Supplies an event, records its actions, and checks that any change of the cluster was allowed.
     fn supply(&mut self, event: Event<'_>) -> Outcome {
         self.log.push(format!("{event:?}"));
-        let (id, known) = (
-            self.id(),
-            [Source::ControlPlane, Source::Session].map(|source| self.known(source)),
-        );
+        let id = self.id();
+        let known = [Source::ControlPlane, Source::Session].map(|source| self.known(source));
         let is_own = |to: &HostPort| {
             self.world
                 .resolve(to)
@@ -402,15 +402,16 @@ impl Replica {
             .rfind(|report| report.id.as_ref() == Some(&adopted))
             .unwrap();
         let known = &known[usize::from(report.source == Source::Session)];
-        let (is_rebuilt, is_from_broker) =
-            (lists_all(report, known), known.contains(&report.server));
+        let is_rebuilt = lists_all(report, known);
+        let is_from_broker = known.contains(&report.server);
         self.check(
             !must_stay || is_rebuilt,
             "a busy replica stays while a known broker answers for its cluster",
         );
         self.ids.push((self.at.now, adopted));
         if let Some(Action::Move(generation)) = outcome.actions.first() {
-            (self.generation, self.has_heard_from_clients) = (*generation, false);
+            self.generation = *generation;
+            self.has_heard_from_clients = false;
             self.reports.clear();
             self.claimed.clear();
             self.reach("a move", !is_rebuilt);

@@ -18,7 +18,8 @@ impl FileContent {
 
     /// Returns whether two contents differ at most in their comments and their layout.
     pub fn has_same_settings(&self, other: &Self) -> bool {
-        let (own, others) = (self.text(), other.text());
+        let own = self.text();
+        let others = other.text();
         own == others || settings(&own).eq(settings(&others))
     }
 

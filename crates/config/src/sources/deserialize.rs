@@ -156,7 +156,8 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
             ValueKind::String(whole) => Some(whole.as_str()),
             _ => None,
         };
-        let (path, context) = (&self.path, self.context);
+        let path = &self.path;
+        let context = self.context;
         visitor.visit_seq(ListAccess {
             list: list.into_iter().enumerate(),
             path,

@@ -246,7 +246,8 @@ fn env_path(keys: &str, file: &Value) -> Result<String, String> {
             };
             current = list.get(index);
             if current.is_none() {
-                let (n, key) = (list.len(), if path.is_empty() { "the file" } else { &path });
+                let n = list.len();
+                let key = if path.is_empty() { "the file" } else { &path };
                 return Err(match n {
                     0 => format!(
                         "names entry {index}, but {key} has no entries; the environment can change one, not add one"

@@ -74,7 +74,8 @@ impl OwnAddresses {
     /// Like [`OwnAddresses::key_of`], for a resolved address.
     pub fn key_of_socket(&self, to: SocketAddr) -> Option<&'static str> {
         let key = self.port_key(to.port())?;
-        let (ip, bind) = (to.ip().to_canonical(), self.bind.ip().to_canonical());
+        let ip = to.ip().to_canonical();
+        let bind = self.bind.ip().to_canonical();
         let is_ours = if bind.is_unspecified() {
             // `0.0.0.0` accepts only IPv4; `[::]` accepts both families.
             (bind.is_ipv6() || ip.is_ipv4()) && is_local(ip)

@@ -158,7 +158,8 @@ fn key(raw: RawClaimKey, path: &str, report: &mut Report) -> Option<ClaimKey> {
         );
     }
     let secret = secret(raw.secret, raw.secret_file, path, report);
-    let (id, secret) = (raw.id.value()?.0, secret?.expose().to_owned());
+    let id = raw.id.value()?.0;
+    let secret = secret?.expose().to_owned();
     match SigningKey::new(&id, secret.as_bytes()) {
         Ok(_) => {}
         Err(error @ KeyError::ShortSecret) => {
@@ -210,7 +211,8 @@ fn store_options(
     store_option_name: StoreOptionName,
     report: &mut Report,
 ) -> Vec<StoreOption> {
-    let (mut options, mut spellings) = (Vec::new(), BTreeMap::new());
+    let mut options = Vec::new();
+    let mut spellings = BTreeMap::new();
     for (written, value) in raw.0 {
         let path = &child_path(&child_path(SECTION, section), &written);
         let Some(text) = value.value() else {

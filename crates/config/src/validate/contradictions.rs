@@ -87,7 +87,8 @@ fn ports(config: &Config, report: &mut Report) {
     const BIND: &str = "listener.bind";
     const FIRST: &str = "listener.node_ports.first";
     const ADMIN: &str = "admin.bind";
-    let (bind, admin) = (config.listener.bind, config.admin_bind);
+    let bind = config.listener.bind;
+    let admin = config.admin_bind;
     if conflicts(bind, admin) {
         report.contradiction(
             &[ADMIN, BIND],
@@ -104,7 +105,8 @@ fn ports(config: &Config, report: &mut Report) {
     else {
         return;
     };
-    let (first, count) = (usize::from(*first), node_ids.len());
+    let first = usize::from(*first);
+    let count = node_ids.len();
     if count == 0 {
         return;
     }
@@ -191,7 +193,8 @@ fn sizes(config: &Config, report: &mut Report) {
         if let Some(BatchLimit::Bytes(bytes)) = limits.batch_bytes
             && bytes > frame
         {
-            let (bytes, frame) = (size_text(bytes), size_text(frame));
+            let bytes = size_text(bytes);
+            let frame = size_text(frame);
             let text = format!(
                 "`{bytes}` is never reached: a whole request is at most {frame} (listener.frame_bytes)"
             );

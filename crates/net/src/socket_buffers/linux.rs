@@ -67,7 +67,8 @@ pub(super) fn widen(socket: &impl AsFd, max_bytes: usize) -> Option<usize> {
     setsockopt(socket, BufferLock, &0).ok()?;
     // The kernel makes room for the low-water mark and for the packets' overhead, which the first step measures. The second
     // aims a little lower than the maximum, because the kernel rounds.
-    let (probe_bytes, target_bytes) = (max_bytes / 8, max_bytes.saturating_sub(max_bytes / 128));
+    let probe_bytes = max_bytes / 8;
+    let target_bytes = max_bytes.saturating_sub(max_bytes / 128);
     setsockopt(socket, LowWaterMark, &probe_bytes).ok()?;
     let mark_bytes =
         size().and_then(|bytes| probe_bytes.checked_mul(target_bytes)?.checked_div(bytes));

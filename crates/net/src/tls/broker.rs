@@ -27,7 +27,8 @@ impl BrokerTls {
             Some(name) => Ok(name.clone()),
             None => ServerName::try_from(host.to_owned()),
         };
-        let (sent, verified) = (or_host(&self.sni_name)?, or_host(&self.verify_name)?);
+        let sent = or_host(&self.sni_name)?;
+        let verified = or_host(&self.verify_name)?;
         if sent == verified {
             return Ok((Arc::clone(&self.config).into(), sent));
         }

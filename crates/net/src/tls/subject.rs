@@ -34,7 +34,8 @@ fn distinguished_name(name: &X509Name<'_>) -> Option<String> {
 /// Formats `TYPE=value`. The value is in hexadecimal unless it is a string and its type has a keyword.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let oid = attribute.attr_type().to_id_string();
-    let (keyword, value) = (keyword(&oid), attribute.attr_value());
+    let keyword = keyword(&oid);
+    let value = attribute.attr_value();
     let value = match keyword.and_then(|_| text(value)) {
         Some(text) => escape(&text),
         None => format!("#{}", HEXLOWER.encode(&value.to_der_vec().ok()?)),

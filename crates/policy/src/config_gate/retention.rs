@@ -115,10 +115,8 @@ impl RetentionChange<'_> {
             change, cluster, ..
         } = *self;
         let topic = cluster.and_then(|it| it.topic(&change.name));
-        let (before, ops) = (
-            topic.map(|it| it.settings.retention().cloned().unwrap_or_default()),
-            &self.effective_ops(topic),
-        );
+        let before = topic.map(|it| it.settings.retention().cloned().unwrap_or_default());
+        let ops = &self.effective_ops(topic);
         let inherited = cluster.map(ClusterFacts::default_retention);
         let after = apply(
             before.clone().unwrap_or_default(),
@@ -231,7 +229,8 @@ fn uses_reference_store_unread(policy: &Policy, topic: &str) -> bool {
 
 /// Returns whether a topic already outlives the objects, so that none of its own values goes to an object that expires.
 fn is_already_protected(policy: &Policy, topic: &TopicFacts) -> bool {
-    let (name, settings) = (&*topic.name, &topic.settings);
+    let name = &*topic.name;
+    let settings = &topic.settings;
     let kept = policy.claim_rules().map(|claims| claims.retention());
     let settings_of = |other: &str| {
         if other == name {
@@ -278,7 +277,8 @@ fn shortfall_refusal(
     inherited: &[RetentionKey],
 ) -> Option<Refusal> {
     let mut message = Message::default();
-    let (name, kept) = (message.name(rule), days(need.kept));
+    let name = message.name(rule);
+    let kept = days(need.kept);
     let needed = need.needed.map(days);
     let advised = need.advised().map(|advised| {
         let added = inherited.iter();

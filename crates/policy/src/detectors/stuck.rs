@@ -234,7 +234,8 @@ impl BatchVisits {
         visit.last = now;
         visit.behind = batch.behind;
         visit.is_start |= batch.begins;
-        (visit.is_past, visit.is_inherited) = (false, false);
+        visit.is_past = false;
+        visit.is_inherited = false;
         (counts && visit.count >= STUCK_DELIVERIES).then_some(u64::from(visit.count))
     }
 

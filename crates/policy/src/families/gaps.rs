@@ -160,7 +160,8 @@ pub fn decompression_gap(
     member: &str,
     limit_of: impl Fn(&str) -> Option<u64>,
 ) -> Option<Gap> {
-    let (main_bytes, member_bytes) = (limit_of(main)?, limit_of(member)?);
+    let main_bytes = limit_of(main)?;
+    let member_bytes = limit_of(member)?;
     let needed_bytes = main_bytes
         .saturating_add(policy.families().headroom_bytes())
         .min(DEFAULT_MAX_DECOMPRESSED_BYTES);

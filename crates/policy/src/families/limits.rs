@@ -114,7 +114,8 @@ impl Policy {
 
     /// Returns the topic whose rule gives `topic` its action and limits: the topic itself, or a main topic of its family.
     pub fn rule_owner<'a>(&'a self, topic: &'a str, client: &ClientRules) -> &'a str {
-        let (mut owner, mut path) = (topic, vec![topic]);
+        let mut owner = topic;
+        let mut path = vec![topic];
         while let Some(&main) = self.inherited_from(owner, client).first()
             && !path.contains(&main)
         {

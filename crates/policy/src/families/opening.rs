@@ -129,7 +129,8 @@ type ByStep = BTreeMap<usize, Vec<OpenedGap>>;
 impl Simulation<'_> {
     /// Returns the gaps that the active steps open: first those to refuse, then those to warn about.
     fn opened_gaps(&self) -> (ByStep, ByStep) {
-        let (mut enforced, mut warned) = (ByStep::new(), ByStep::new());
+        let mut enforced = ByStep::new();
+        let mut warned = ByStep::new();
         let families = self.policy.families();
         let mut pairs = BTreeMap::new();
         for index in self.active {

@@ -64,7 +64,8 @@ impl Policy {
         client_waits: bool,
         settings_of: impl Fn(&str) -> SettingsLookup,
     ) -> Placement {
-        let (holders, kept) = (self.holders(offload, topic), offload.claims.retention());
+        let holders = self.holders(offload, topic);
+        let kept = offload.claims.retention();
         if offload.has_reference_store() {
             let is_covered = |name: &Arc<str>| settings_of(name).is_covered_by(kept);
             return Placement::Store(if holders.of_tickets.iter().all(is_covered) {
@@ -141,7 +142,8 @@ impl Policy {
     }
 
     fn holders(&self, offload: &OffloadPolicy, topic: &str) -> Holders {
-        let (mut of_tickets, mut of_values) = (Vec::new(), Vec::new());
+        let mut of_tickets = Vec::new();
+        let mut of_values = Vec::new();
         if offload.store == StoreKind::Age {
             of_tickets.push(topic.into());
             let shows_tickets =

@@ -90,9 +90,11 @@ impl OtherLimits {
             let is_derived = limit.source == LimitSource::Family;
             limit.name.clone().filter(|_| is_derived)
         };
-        let (mut last_member, mut phrases) = (member_of(own), Vec::new());
+        let mut last_member = member_of(own);
+        let mut phrases = Vec::new();
         for Violation { limit, size, .. } in &self.exceeded {
-            let (gate, name) = (limit.gate, limit.name.as_deref().unwrap_or_default());
+            let gate = limit.gate;
+            let name = limit.name.as_deref().unwrap_or_default();
             let setting = match limit.source {
                 LimitSource::Rule => format!("{} of \"{}\"", gate.limit_key(), message.name(name)),
                 LimitSource::Topic | LimitSource::Broker => {
@@ -194,7 +196,8 @@ fn is_raise_refused(policy: &TopicPolicy, limits: &[Limit], violation: &Violatio
     let (members, topic): (Vec<&Limit>, Vec<&Limit>) =
         batch_limits.partition(|limit| limit.source == LimitSource::Family);
     let smallest = |limits: Vec<&Limit>| limits.iter().map(|limit| limit.value).min();
-    let (own, size_bytes) = (&violation.limit, violation.size.bytes());
+    let own = &violation.limit;
+    let size_bytes = violation.size.bytes();
     match (own.gate, own.source) {
         (Gate::Batch, LimitSource::Family) if own.member_limit.is_none() => {
             // `sizegate align` raises the members to the topic's own limit.

@@ -154,7 +154,8 @@ fn for_one_limit(
     others: &OtherLimits,
     message: &mut Message,
 ) -> Advice {
-    let (violation, limit) = (&refusal.violation, &refusal.violation.limit);
+    let violation = &refusal.violation;
+    let limit = &refusal.violation.limit;
     if violation.unreadable.is_some() {
         return Advice::of("Use a codec and a client library whose output Kafka can decode");
     }
@@ -255,7 +256,8 @@ fn batch_advice(
     others: &OtherLimits,
     message: &mut Message,
 ) -> Advice {
-    let (limit, library) = (&violation.limit, refusal.library);
+    let limit = &violation.limit;
+    let library = refusal.library;
     let helps_to_compress = limit.gate == Gate::Batch && !others.outlasts_compression;
     if helps_to_compress && is_inflated_by_codec(facts, limit) {
         let plain = library.map_or(
@@ -340,7 +342,8 @@ fn codec_remedy(refusal: &RefusalBuilder<'_>, rule: &CodecRule) -> String {
 
 /// Says why offloading did not help a refused batch, and what would. Returns `false` if the reason is not known.
 fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool {
-    let (violation, notes) = (&refusal.violation, &refusal.notes);
+    let violation = &refusal.violation;
+    let notes = &refusal.notes;
     if (refusal.policy).is_some_and(|it| it.exceeds_offload_maximum(violation)) {
         message.notes.insert(Note::OffloadMax);
         let text = format!("Values above the rule's {OFFLOAD_MAX_BYTES} are not offloaded.");

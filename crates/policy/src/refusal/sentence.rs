@@ -16,7 +16,8 @@ use crate::violation::{BatchFacts, Violation};
 
 /// Describes the violation, and what in the batch causes it.
 pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message: &mut Message) {
-    let (violation, facts) = (&refusal.violation, refusal.facts.as_ref());
+    let violation = &refusal.violation;
+    let facts = refusal.facts.as_ref();
     let problem = match (refusal.codecs, violation.unreadable) {
         (Some(rule), _) => describe_codec(rule, violation, facts, message),
         (None, Some(why)) => describe_unreadable(why, &violation.limit, facts, message),
@@ -25,7 +26,8 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
             describe_excess(violation, facts, message)
         }
     };
-    let (verb, partition) = (refusal.enforcement.verb(), refusal.place.partition);
+    let verb = refusal.enforcement.verb();
+    let partition = refusal.place.partition;
     let topic = message.topic(&refusal.place.topic);
     let text = format!("sizegate {verb} {topic}-{partition}: {problem}");
     message.push(Role::Violation, text);
@@ -100,11 +102,9 @@ fn describe_codec(
     facts: Option<&BatchFacts>,
     message: &mut Message,
 ) -> String {
-    let (batch, codec, above) = (
-        batch_phrase(facts),
-        codec_label(facts),
-        grouped(rule.above_bytes),
-    );
+    let batch = batch_phrase(facts);
+    let codec = codec_label(facts);
+    let above = grouped(rule.above_bytes);
     let name = message.name(violation.limit.name.as_deref().unwrap_or_default());
     match violation.unreadable {
         Some(why) => format!(
@@ -127,7 +127,8 @@ fn codec_label(facts: Option<&BatchFacts>) -> &'static str {
 
 /// Describes the batch's content, so that nobody searches for a large record that does not exist.
 fn describe_content(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message: &mut Message) {
-    let (violation, limit) = (&refusal.violation, &refusal.violation.limit);
+    let violation = &refusal.violation;
+    let limit = &refusal.violation.limit;
     let Some(facts) = &refusal.facts else {
         return describe_headers(violation.record, violation, message);
     };

@@ -14,7 +14,8 @@ pub(super) fn tail(
     details: &Fields,
     max_name_bytes: usize,
 ) -> Fields {
-    let (violation, limit) = (&refusal.violation, &refusal.violation.limit);
+    let violation = &refusal.violation;
+    let limit = &refusal.violation.limit;
     let name = |name: &str| field_value(name, max_name_bytes);
     let mut fields = Fields::default();
     fields.add(Field::Gate, limit.gate);

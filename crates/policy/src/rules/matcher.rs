@@ -25,8 +25,10 @@ pub(super) struct TopicMatcher {
 impl TopicMatcher {
     pub(super) fn compile(rules: &[Rule]) -> Result<Self, String> {
         let mut exact: HashMap<String, Vec<usize>> = HashMap::new();
-        let (mut globs, mut glob_rules) = (GlobSetBuilder::new(), Vec::new());
-        let (mut regexes, mut regex_rules) = (Vec::new(), Vec::new());
+        let mut globs = GlobSetBuilder::new();
+        let mut glob_rules = Vec::new();
+        let mut regexes = Vec::new();
+        let mut regex_rules = Vec::new();
         for (index, rule) in rules.iter().enumerate() {
             for pattern in &rule.topics {
                 match pattern {

@@ -253,7 +253,8 @@ impl MessageStream {
                 && self.received_bytes >= self.length
             {
                 self.messages = self.messages.saturating_add(1);
-                (self.received_bytes, self.head) = (0, None);
+                self.received_bytes = 0;
+                self.head = None;
                 if each(&sizes).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }

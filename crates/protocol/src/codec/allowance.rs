@@ -90,7 +90,8 @@ mod tests {
     }
 
     fn decode(codec: Codec, payload: &[u8], allowance: DecodeAllowance) -> Option<Shortage> {
-        let (mut decoders, memory_bytes) = (Decoders::new(), allowance.memory_bytes);
+        let mut decoders = Decoders::new();
+        let memory_bytes = allowance.memory_bytes;
         decoders.allow(allowance);
         let end = decoders
             .decoder(codec, u64::MAX)

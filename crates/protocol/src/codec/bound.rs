@@ -69,14 +69,16 @@ pub fn expected_bytes(codec: Codec, payload: &[u8]) -> u64 {
 fn expected_lz4_bytes(payload: &[u8]) -> Result<u64, DecodeError> {
     let input = &mut Input::new(payload);
     let frame = lz4::FrameHeader::read(input, false)?;
-    let (mut expected, mut at_most) = (0, 0u64);
+    let mut expected = 0;
+    let mut at_most = 0u64;
     while let Some(block) = frame.next_block(input)? {
         let at_ratio = |ratio: u64| {
             let ratio = if block.is_stored { 1 } else { ratio };
             let bytes = (block.bytes.len() as u64).saturating_mul(ratio);
             at_most.saturating_add(bytes.min(frame.max_block_bytes as u64))
         };
-        (expected, at_most) = (at_ratio(EXPECTED_LZ4_RATIO), at_ratio(lz4::MAX_RATIO));
+        expected = at_ratio(EXPECTED_LZ4_RATIO);
+        at_most = at_ratio(lz4::MAX_RATIO);
     }
     Ok(expected)
 }

@@ -38,7 +38,8 @@ impl Buffers {
     pub(super) fn limit(&mut self, max_bytes: usize) {
         self.max_bytes = max_bytes;
         if self.used_bytes() > max_bytes {
-            (self.output, self.zstd) = (Vec::new(), None);
+            self.output = Vec::new();
+            self.zstd = None;
         }
     }
 

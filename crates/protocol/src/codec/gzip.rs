@@ -113,7 +113,8 @@ fn inflate<O: DecodeSink>(
 ) -> Result<(u32, u32), Interrupt> {
     let mut crc = Crc::new();
     loop {
-        let (in_before, out_before) = (stream.total_in(), stream.total_out());
+        let in_before = stream.total_in();
+        let out_before = stream.total_out();
         let status = stream.decompress(input.rest, buffer, FlushDecompress::None);
         let consumed = stream.total_in().saturating_sub(in_before);
         let produced = stream.total_out().saturating_sub(out_before);
@@ -141,8 +142,10 @@ pub(super) fn scan(payload: &[u8], max_bytes: u64) -> Option<UpperBound> {
     }
     let input = &mut Input::new(payload);
     read_header(input).ok()?;
-    let (mut stream, mut buffer) = (Decompress::new(false), vec![0; CHUNK_BYTES]);
-    let (mut discard, allowance) = (Discard, DecodeAllowance::default());
+    let mut stream = Decompress::new(false);
+    let mut buffer = vec![0; CHUNK_BYTES];
+    let mut discard = Discard;
+    let allowance = DecodeAllowance::default();
     let sink = &mut LimitedOutput::new(&mut discard, max_bytes, &allowance);
     let mut is_first = true;
     loop {

@@ -241,7 +241,8 @@ mod tests {
     fn decoding_agrees_with_lz4_flex_when_any_byte_of_a_block_is_zeroed() {
         let lines = (0..200).map(|n| format!("{{\"id\":{},\"kind\":\"order\"}}", n * n));
         let text = lines.collect::<String>().into_bytes();
-        let (mut space, mut expected) = (vec![0xff; 16 * 1024], vec![0; 16 * 1024]);
+        let mut space = vec![0xff; 16 * 1024];
+        let mut expected = vec![0; 16 * 1024];
         let mut rejected = 0;
         for content in [text.clone(), [&[0; 9], text.as_slice()].concat()] {
             let valid = lz4_flex::block::compress(&content);

@@ -174,7 +174,8 @@ fn read_long_literal<'a>(input: &mut Input<'a>, upper: usize) -> Result<&'a [u8]
 /// Returns the largest copy offset in a block, reading only the tags. Fails if the block would not decode to its
 /// declared size.
 fn max_copy_offset(mut input: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
-    let (mut produced, mut max_offset) = (0usize, 0usize);
+    let mut produced = 0usize;
+    let mut max_offset = 0usize;
     while !input.rest.is_empty() {
         let tag = input.byte()?;
         let length = match read_element(&mut input, tag)? {
@@ -337,7 +338,8 @@ impl Window<'_> {
         let end = self.filled.saturating_add(length);
         if offset >= 16 {
             // Copy 16 bytes at a time. The next element overwrites any excess.
-            let (mut from, mut to) = (start, self.filled);
+            let mut from = start;
+            let mut to = self.filled;
             while to < end {
                 let stride = *self
                     .buffer

@@ -93,7 +93,8 @@ fn decode_frames<O: DecodeSink>(
         .map_err(library_error)?;
     let mut input = InBuffer::around(payload);
     let mut is_frame_complete = true;
-    let (mut last_frame_end, mut frame_bytes) = (0, 0usize);
+    let mut last_frame_end = 0;
+    let mut frame_bytes = 0usize;
     loop {
         if is_frame_complete && input.pos() >= payload.len() {
             return Ok(());
@@ -113,7 +114,8 @@ fn decode_frames<O: DecodeSink>(
         sink.piece(buffer.get(..produced).unwrap_or_default())?;
         is_frame_complete = hint == 0;
         if is_frame_complete {
-            (last_frame_end, frame_bytes) = (input.pos(), 0);
+            last_frame_end = input.pos();
+            frame_bytes = 0;
         }
         let is_drained = produced < buffer.len();
         if !is_frame_complete && is_drained && input.pos() >= payload.len() {

@@ -271,7 +271,9 @@ impl RecordSink<'_> {
     }
 
     fn conclude(self, end: Result<DecodeOutcome, DecodeError>) -> Inspection {
-        let (resolved, seen, so_far) = (self.resolved, self.seen(), self.size_bytes());
+        let resolved = self.resolved;
+        let seen = self.seen();
+        let so_far = self.size_bytes();
         let records = self
             .stream
             .and_then(|stream| stream.finish().map(|()| stream.complete_records()));

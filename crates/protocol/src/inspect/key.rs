@@ -87,7 +87,8 @@ impl KeySink {
 
 impl DecodeSink for KeySink {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
-        let (index, mut complete) = (self.index, self.stream.complete_records());
+        let index = self.index;
+        let mut complete = self.stream.complete_records();
         let mut begins_at = self.begins_at;
         let fed = self.stream.feed(bytes, |sizes| {
             if complete < index {

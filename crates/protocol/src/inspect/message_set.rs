@@ -247,7 +247,8 @@ impl DecodeSink for MessageSink<'_> {
         let Ok(stream) = &mut self.stream else {
             return ControlFlow::Break(());
         };
-        let (tally, as_batch) = (&mut self.tally, &mut self.as_batch);
+        let tally = &mut self.tally;
+        let as_batch = &mut self.as_batch;
         let each = |sizes: &RecordSizes| {
             as_batch.message(sizes);
             tally.record(sizes)

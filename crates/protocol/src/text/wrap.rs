@@ -30,7 +30,8 @@ pub fn shell_command(label: &str, command: &str) -> String {
             .count()
             .is_multiple_of(2)
     };
-    let (mut is_list, mut starts_command) = (false, true);
+    let mut is_list = false;
+    let mut starts_command = true;
     for word in command.split(' ') {
         let may_break = is_list || word.starts_with("--") || word == "&&";
         is_list = starts_command && word == "for" || is_list && word != "do";

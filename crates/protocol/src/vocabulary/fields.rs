@@ -92,14 +92,16 @@ impl Fields {
             self.0
                 .extend(field.zip(value.map(|it| Value::Text(it.to_owned()))));
         };
-        let (mut field, mut start) = (None, 0);
+        let mut field = None;
+        let mut start = 0;
         for (end, _) in text.match_indices('=') {
             let before = text.get(start..end).unwrap_or_default();
             let keys = Field::ALL.iter().map(|it| it.label()).chain(LOG_KEYS);
             let splits = keys.filter_map(|key| Some((before.strip_suffix(key)?, key)));
             if let Some((value, key)) = splits.max_by_key(|(_, key)| key.len()) {
                 push(field, value, true);
-                (field, start) = (Field::from_label(key), end.saturating_add(1));
+                field = Field::from_label(key);
+                start = end.saturating_add(1);
             }
         }
         push(

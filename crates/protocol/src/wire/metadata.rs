@@ -122,7 +122,8 @@ impl MetadataReader {
         r: &mut Reader<'_>,
         report: &mut dyn FnMut(MetadataEntry<'_>),
     ) -> Result<Item, Malformed> {
-        let (version, flexible) = (self.version, self.version >= 9);
+        let version = self.version;
+        let flexible = self.version >= 9;
         let since = |first: i16, bytes: usize| if version >= first { bytes } else { 0 };
         let count = |r: &mut Reader<'_>, field| match r.length(flexible, field)?.unwrap_or(0) {
             count if count <= self.message_bytes => Ok(count),

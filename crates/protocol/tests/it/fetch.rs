@@ -82,7 +82,8 @@ fn serves(topics: Vec<(Topic, Partitions)>) -> FetchResponse {
 }
 
 fn told_of(bytes: &[u8], version: i16, size: usize) -> Told {
-    let (mut response, mut told) = (ResponseReader::default(), Told::default());
+    let mut response = ResponseReader::default();
+    let mut told = Told::default();
     let mut walker = Walker::new(&FETCH_RESPONSE, version, bytes.len() as u64);
     for piece in bytes.chunks(size) {
         walker

@@ -35,7 +35,8 @@ impl DerivedPorts {
             if next.conflicts() != ports.conflicts() {
                 log_conflicts(&next);
             }
-            (*node_ids, *ports) = (live, Arc::new(next));
+            *node_ids = live;
+            *ports = Arc::new(next);
         }
         Arc::clone(ports)
     }

@@ -133,11 +133,10 @@ mod tests {
             shared.metrics.claims(),
         )
         .unwrap();
-        let (pauses, key) = (
-            &shared.share_pauses,
-            (Arc::from(&b"group"[..]), ([0; 16], 0)),
-        );
-        let (tick, advance) = (Duration::from_millis(1), tokio::time::advance);
+        let pauses = &shared.share_pauses;
+        let key = (Arc::from(&b"group"[..]), ([0; 16], 0));
+        let tick = Duration::from_millis(1);
+        let advance = tokio::time::advance;
 
         let pause = pauses.pause(&key, &topic);
         advance(RESET_TIME - tick).await;

@@ -58,7 +58,9 @@ impl Peers {
         responses: &Responses,
         is_blocked: bool,
     ) {
-        let (now, to_client, out) = (Instant::now(), &link.to_client, &link.out);
+        let now = Instant::now();
+        let to_client = &link.to_client;
+        let out = &link.out;
         let client = self
             .client
             .stalled_since(!to_client.is_empty(), to_client.written(), now);
@@ -78,7 +80,8 @@ impl Peers {
         let elapsed = |since: Option<Instant>| {
             since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
         };
-        (blocked.unread, blocked.reads_in_bursts) = (elapsed(client), self.client.has_bursts);
+        blocked.unread = elapsed(client);
+        blocked.reads_in_bursts = self.client.has_bursts;
         blocked.unaccepted = elapsed(broker.filter(|_| link.upstream.stream().is_some()));
         let unthrottled = produce
             .throttled_until()

@@ -172,7 +172,8 @@ impl Session {
             || self.requests.arriving_since(),
             || self.requests.is_caught_up(),
         );
-        let (budget, topics) = (&link.ctx.shared.budget, &mut link.ctx.topics);
+        let budget = &link.ctx.shared.budget;
+        let topics = &mut link.ctx.topics;
         if topics.memory_bytes() > Account::FREE_BYTES && budget.is_short() {
             topics.clear();
         }

@@ -204,7 +204,8 @@ impl Trace {
         broker: Option<&HostPort>,
     ) {
         for (traced, ending, duration) in std::mem::take(&mut self.ended) {
-            let (head, partitions) = (traced.head, traced.partitions);
+            let head = traced.head;
+            let partitions = traced.partitions;
             let with_sizes = head.filter(|head| Handler::of(head.api_key) != Handler::Sasl);
             let (outcome, response_bytes) = match ending {
                 Ending::Answered { response_bytes } => {

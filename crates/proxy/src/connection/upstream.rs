@@ -280,7 +280,8 @@ async fn connect(
     greeting: Option<(FrameHead, Bytes)>,
     may_substitute: bool,
 ) -> io::Result<Connected> {
-    let (deadline, mut backoff) = (deadline_in(RETRY_TIME), MIN_BACKOFF);
+    let deadline = deadline_in(RETRY_TIME);
+    let mut backoff = MIN_BACKOFF;
     loop {
         let attempt = connect_once(&shared, route, greeting.clone(), may_substitute);
         let error = match within(CONNECT_TIMEOUT, attempt).await {

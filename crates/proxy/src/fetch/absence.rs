@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn an_absence_runs_from_the_response_to_the_latest_request_for_records() {
-        let (mut absence, start) = (Absence::default(), Instant::now());
+        let mut absence = Absence::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(absence.on_request(1, at(5)), Duration::ZERO);
         absence.on_response(1, || at(6));

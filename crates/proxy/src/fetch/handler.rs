@@ -79,7 +79,8 @@ impl FetchHandler {
                     }
                     Ok(None) => {
                         // The consumer reacts by opening a new session with a full request.
-                        let (id, error_code) = (head.correlation_id, FETCH_SESSION_ID_NOT_FOUND);
+                        let id = head.correlation_id;
+                        let error_code = FETCH_SESSION_ID_NOT_FOUND;
                         let response = fetch_response::error_response(version, id, error_code);
                         out.reply(&head, ctx.now, response.into());
                         return Flow::Continue;
@@ -128,7 +129,8 @@ impl FetchHandler {
         let Some(partitions) = partitions.map_err(Close::MalformedRequest)? else {
             return Ok(None);
         };
-        let (shared, topics) = (&ctx.shared, &mut ctx.topics);
+        let shared = &ctx.shared;
+        let topics = &mut ctx.topics;
         let redeem = self.redeem.get_or_insert_default();
         let mut tracked = redeem.on_request(layout, version, partitions, shared, topics);
         if tracked.is_inspected(shared, topics, ctx.now)? {

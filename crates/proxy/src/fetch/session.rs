@@ -288,7 +288,8 @@ impl PartitionTable {
     fn start_generation(&mut self) {
         self.generation.increment();
         self.topics_revision.increment();
-        (self.active_topics, self.active_partitions) = (0, 0);
+        self.active_topics = 0;
+        self.active_partitions = 0;
         if std::mem::take(&mut self.needs_purge) {
             self.retain(|state| state.slot != NO_SLOT);
         }
@@ -303,7 +304,8 @@ impl PartitionTable {
         else {
             return;
         };
-        let (stored_before, active_before) = (topic.partitions.len(), topic.active_partitions);
+        let stored_before = topic.partitions.len();
+        let active_before = topic.active_partitions;
         for index in partitions {
             if let Some(state) = topic.partitions.get_mut(index)
                 && state.is_active(generation)
@@ -315,7 +317,8 @@ impl PartitionTable {
                 }
             }
         }
-        let (stored, active) = (topic.partitions.len(), topic.active_partitions);
+        let stored = topic.partitions.len();
+        let active = topic.active_partitions;
         if active == 0 {
             topic.generation = None;
             self.active_topics.decrement();
@@ -388,8 +391,10 @@ impl PartitionTable {
         {
             entries = rest;
             activated.increase_by(usize::from(!state.is_active(generation)));
-            (state.offset, state.max_bytes) = (entry.fetch_offset, entry.max_bytes);
-            (state.generation, state.is_forgotten) = (generation, false);
+            state.offset = entry.fetch_offset;
+            state.max_bytes = entry.max_bytes;
+            state.generation = generation;
+            state.is_forgotten = false;
             if let Some(history) = histories.slots.get_mut(usize::from(state.slot)) {
                 history.on_request(entry.fetch_offset);
             }

@@ -44,7 +44,8 @@ pub(crate) fn admit(
     if request.needs_brokers || (request.is_inspected && !is_known) {
         // The probe follows any pipelined SASL requests, so the broker's response reflects their outcome.
         out.probe(&[], ctx.now, Probe::Login);
-        (ctx.login_check, ctx.login) = (LoginCheck::Probing, Login::Probing);
+        ctx.login_check = LoginCheck::Probing;
+        ctx.login = Login::Probing;
         return false;
     }
     if request.is_inspected {

@@ -213,7 +213,8 @@ impl DryRun {
         topic: &str,
         stored: &[u8],
     ) -> Option<(Rewriter, super::state::ToRewrite)> {
-        let (frame, mut progress) = (frame(topic, 0, stored), progress());
+        let frame = frame(topic, 0, stored);
+        let mut progress = progress();
         progress.confirm(topic.into(), Confirmation::Unavailable);
         let Phase::Rewriting(mut batches) = self.evaluate(&frame, &mut progress)? else {
             return None;
@@ -225,7 +226,8 @@ impl DryRun {
 /// Returns the progress of a request that needs no lookup of its topic or its broker.
 fn progress() -> Progress {
     let mut progress = Progress::default();
-    (progress.resolution, progress.frame_limit) = (Resolution::Complete, FrameLimit::Unknown);
+    progress.resolution = Resolution::Complete;
+    progress.frame_limit = FrameLimit::Unknown;
     progress
 }
 
@@ -253,8 +255,8 @@ fn predict(outcome: &Outcome) -> DryRunResult {
             }
             Moved::Values(offloaded) => {
                 result.fate = PredictedVerdict::Offloaded;
-                (result.offloaded_records, result.offloaded_bytes) =
-                    (offloaded.records, offloaded.bytes);
+                result.offloaded_records = offloaded.records;
+                result.offloaded_bytes = offloaded.bytes;
                 result.near = rewrite
                     .first
                     .iter()

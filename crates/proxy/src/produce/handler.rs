@@ -214,7 +214,8 @@ impl ProduceHandler {
         ctx: &mut Context,
         out: &mut impl Outbox<ForwardedProduce>,
     ) {
-        let (head, is_forwarded) = (request.head, request.is_forwarded);
+        let head = request.head;
+        let is_forwarded = request.is_forwarded;
         let contents = request.into_contents();
         ctx.client.learn_client_id(contents.client_id.as_deref());
         if !is_forwarded {
@@ -259,7 +260,8 @@ impl ProduceHandler {
         out: &mut impl Outbox<ForwardedProduce>,
     ) -> Poll<ProduceFlow> {
         self.evaluator.broker_errors.note_wait(clock::now());
-        let (mut index, mut flow) = (0, Poll::Pending);
+        let mut index = 0;
+        let mut flow = Poll::Pending;
         if self.queue.pop_sent() {
             flow = Poll::Ready(Flow::Continue);
         }
@@ -332,7 +334,8 @@ impl ProduceHandler {
     ) -> Result<Phase, Malformed> {
         let current = ctx.shared.policy.load();
         let policy = pending.policy.as_ref().unwrap_or(&current);
-        let (frame, version) = (&pending.frame, pending.head.api_version);
+        let frame = &pending.frame;
+        let version = pending.head.api_version;
         let phase = loop {
             let progress = &mut pending.progress;
             match self

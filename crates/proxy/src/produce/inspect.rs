@@ -220,7 +220,8 @@ pub(crate) fn inspect_deferred(
         }) = contents.inspection.finding
             && shared.record_key != RecordKey::None
         {
-            let (index, header) = (record.index, &decode.header);
+            let index = record.index;
+            let header = &decode.header;
             contents.key = Some(Box::new(FoundKey {
                 index,
                 key: key_of(header, records, index, scratch),

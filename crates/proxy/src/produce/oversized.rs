@@ -184,7 +184,8 @@ pub(crate) fn refuse_oversized(
     is_forwarded: bool,
     contents: OversizedContents,
 ) -> Option<Vec<RefusedPartition>> {
-    let (request_bytes, version) = (head.request_bytes, head.api_version);
+    let request_bytes = head.request_bytes;
+    let version = head.api_version;
 
     let (action, enforcement, error_code, reason) = if is_forwarded {
         (Action::Observe, Enforcement::Observed, 0, "observed")

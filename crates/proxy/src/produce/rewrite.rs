@@ -96,8 +96,8 @@ impl Rewriter {
             diverter,
             settings,
         });
-        let (mut batches, mut running) =
-            (batches.into_iter().map(Arc::new), FuturesUnordered::new());
+        let mut batches = batches.into_iter().map(Arc::new);
+        let mut running = FuturesUnordered::new();
         let mut parts_memory = Lease::default();
         loop {
             let room = MAX_CONCURRENT_BATCHES.saturating_sub(running.len());
@@ -160,7 +160,8 @@ impl Rewriter {
             Effect::Copy(copies) => divert::write(self, &mut turn, batch, copies, &rewrite).await?,
             Effect::Upload(upload) => {
                 // Uploads have a pool of their own, and no order.
-                let (cpu, deadline) = (turn.cpu.clone(), turn.deadline);
+                let cpu = turn.cpu.clone();
+                let deadline = turn.deadline;
                 drop(turn);
                 rewrite = offload::upload(self, &cpu, batch, *upload, deadline).await?;
                 let bytes = rewrite.first.as_ref().map_or(0, |part| part.batch.len());
@@ -212,7 +213,8 @@ impl Rewriter {
         }
         // The batch may exceed only the offload threshold, which is not a limit.
         let (job, turn) = (self.job(batch), turn.lock().await);
-        let (cpu, bytes) = (&turn.cpu, job.records.len() as u64);
+        let cpu = &turn.cpu;
+        let bytes = job.records.len() as u64;
         let judging = cpu.run(Role::Producer, bytes, move |scratch| {
             job.judge_reported(&job.records, scratch)
         });

@@ -48,14 +48,15 @@ fn run_step(
     {
         workspace = workspace.without_waiting();
     }
-    let (shared, cpu, node_id) = (
-        Arc::clone(&ctx.shared),
-        ctx.cpu.with(workspace),
-        ctx.node_id,
-    );
-    let (client, permissions) = (ctx.client.clone(), Some(permissions.clone()));
+    let shared = Arc::clone(&ctx.shared);
+    let cpu = ctx.cpu.with(workspace);
+    let node_id = ctx.node_id;
+    let client = ctx.client.clone();
+    let permissions = Some(permissions.clone());
     Box::pin(async move {
-        let (shared, cpu, pending) = (&shared, &cpu, &mut request);
+        let shared = &shared;
+        let cpu = &cpu;
+        let pending = &mut request;
         match phase {
             Phase::ResolvingIds(ids) => {
                 resolve_ids(shared, node_id, ids).await;

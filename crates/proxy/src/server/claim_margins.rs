@@ -57,7 +57,8 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
 /// Updates the margins once, and logs the topics that join `short`. Returns `None` if no topic is known or the cluster could
 /// not be read.
 async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
-    let (policy, claims) = (shared.policy.load_full(), shared.claims.as_ref()?);
+    let policy = shared.policy.load_full();
+    let claims = shared.claims.as_ref()?;
     let topics = shared.cluster.topics();
     topics.first()?;
     let mut names = Vec::new();

@@ -38,7 +38,8 @@ pub async fn track_topics(
         };
         shared.regroup();
         let _ = shared.grouped.set(());
-        let (policy, mut wanted) = (shared.policy.load(), HashSet::new());
+        let policy = shared.policy.load();
+        let mut wanted = HashSet::new();
         let matchers = Vec::from_iter(patterns.iter().map(TopicPattern::compile));
         for name in topics.iter().map(|topic| &topic.name) {
             if matchers.iter().any(|it| it.matches(name)) && wanted.insert(Arc::clone(name)) {
@@ -52,7 +53,8 @@ pub async fn track_topics(
 
 /// Starts the control plane's thread. See [`StartOptions::monitors`](crate::StartOptions::monitors) for `monitors`.
 pub(super) fn start(shared: &Arc<Shared>, threads: &Threads, monitors: bool) -> io::Result<()> {
-    let (state, shutdown) = (Arc::clone(shared), threads.stop_token());
+    let state = Arc::clone(shared);
+    let shutdown = threads.stop_token();
     start_guarded(shared, threads, async move {
         if monitors {
             tokio::join!(
@@ -112,7 +114,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_control_plane_panic_makes_the_replica_unready_with_a_reason() {
-        let (shared, threads) = (testing::shared(""), Threads::default());
+        let shared = testing::shared("");
+        let threads = Threads::default();
         let is_reported = || {
             let why_not = shared.readiness().why_not;
             why_not
@@ -128,7 +131,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_control_plane_that_stops_at_shutdown_is_not_reported_as_lost() {
-        let (shared, threads) = (testing::shared(""), Threads::default());
+        let shared = testing::shared("");
+        let threads = Threads::default();
         start_guarded(&shared, &threads, threads.stop_token().cancelled_owned()).unwrap();
         threads.stop();
         threads.wait().await;

@@ -80,7 +80,8 @@ async fn run_blocking<T: Send + 'static>(
     shared: &Arc<Shared>,
     work: fn(&Shared) -> T,
 ) -> Option<T> {
-    let (runtime, state) = (tokio::runtime::Handle::current(), Arc::clone(shared));
+    let runtime = tokio::runtime::Handle::current();
+    let state = Arc::clone(shared);
     let running = crate::cpu::blocking::run(&runtime, 0, move || work(&state));
     // Tokio panics if it cannot start a thread.
     match AssertUnwindSafe(running).catch_unwind().await {

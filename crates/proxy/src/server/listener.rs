@@ -70,7 +70,8 @@ impl Listeners {
     /// background tasks of the claim check and of the broker ports.
     pub(crate) fn serve(self, shared: &Arc<Shared>, bound: BoundSockets) -> Arc<BoundSockets> {
         super::claim_upkeep::start(shared);
-        let (state, shutdown) = (Arc::clone(shared), bound.shutdown.clone());
+        let state = Arc::clone(shared);
+        let shutdown = bound.shutdown.clone();
         let follow = async move { state.advertised.follow_brokers().await };
         tokio::spawn(shutdown.run_until_cancelled_owned(follow));
         let bound = Arc::new(bound);

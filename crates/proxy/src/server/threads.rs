@@ -29,7 +29,8 @@ impl Threads {
                 work,
             ));
         }
-        let (stop, running) = (self.stop.clone(), self.running.token());
+        let stop = self.stop.clone();
+        let running = self.running.token();
         let (sender, started) = mpsc::sync_channel(1);
         // The thread builds its own runtime: if spawning failed, dropping one here would panic in an async caller.
         std::thread::Builder::new().name(name).spawn(move || {

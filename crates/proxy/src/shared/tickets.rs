@@ -64,7 +64,8 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Verified, VerifyError> {
         let claims = self.claims.as_ref().ok_or(VerifyError::Unavailable)?;
-        let (bytes, budget) = (records.len() as u64, *budget_bytes);
+        let bytes = records.len() as u64;
+        let budget = *budget_bytes;
         let searching = cpu.run(Role::Producer, bytes, move |scratch| {
             let mut budget = budget;
             (
@@ -83,13 +84,15 @@ impl Shared {
             let namespace = namespace.ok_or(VerifyError::Unavailable)?;
             let room = claims.reserve_offload_memory(decoded_bytes, deadline).await;
             let room = room.ok_or(VerifyError::Unavailable)?;
-            let (topic, verifier) = (Arc::clone(topic), Arc::clone(verifier));
+            let topic = Arc::clone(topic);
+            let verifier = Arc::clone(verifier);
             let cpu = cpu.with(cpu.workspace.without_waiting());
             let checking = cpu.run(
                 Role::Producer,
                 decoded_bytes.max(batch.len() as u64),
                 move |scratch| {
-                    let (_room, mut verified) = (&room, verified);
+                    let _room = &room;
+                    let mut verified = verified;
                     let opened = OpenBatch::open(&batch, u64::MAX, scratch.decoders());
                     // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
                     if let Ok(batch) = opened {

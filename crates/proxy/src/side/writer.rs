@@ -89,7 +89,8 @@ impl SideWriter {
         } else {
             RETRY_TIME
         };
-        let (producer, topic) = (self.producer.for_current_cluster(), Arc::clone(topic));
+        let producer = self.producer.for_current_cluster();
+        let topic = Arc::clone(topic);
         let failing = Arc::clone(&self.failing);
         let (reply, writing) = oneshot::channel();
         crate::task::spawn(async move {

@@ -106,7 +106,8 @@ impl Received {
     }
 
     fn respond<T: Encodable + HeaderVersion>(&self, response: &T) -> Vec<u8> {
-        let (version, mut frame) = (self.header.request_api_version, vec![0; 4]);
+        let version = self.header.request_api_version;
+        let mut frame = vec![0; 4];
         let header = ResponseHeader::default().with_correlation_id(self.header.correlation_id);
         header
             .encode(&mut frame, T::header_version(version))
@@ -166,7 +167,8 @@ impl Cluster {
             period,
         }: Fault,
     ) {
-        let (world, address) = (&self.world, broker_address(broker));
+        let world = &self.world;
+        let address = broker_address(broker);
         world.clock.sleep_until(*period.start()).await;
         world.note(
             None,
@@ -223,7 +225,8 @@ impl Cluster {
 
     /// Returns a broker's active faults.
     fn faults(&self, broker: usize) -> impl Iterator<Item = FaultKind> {
-        let (now, faults) = (self.world.now(), self.world.scenario.faults.iter());
+        let now = self.world.now();
+        let faults = self.world.scenario.faults.iter();
         let current =
             faults.filter(move |fault| fault.broker == broker && fault.period.contains(&now));
         current.map(|fault| fault.kind)
@@ -265,7 +268,8 @@ impl Cluster {
             }
             sleep(throttle_ms).await;
         };
-        let (world, client) = (&self.world, socket.connection().client());
+        let world = &self.world;
+        let client = socket.connection().client();
         world.note(
             client,
             format!("broker {broker} closes the connection: {why}"),

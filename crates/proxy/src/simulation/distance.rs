@@ -20,10 +20,8 @@ async fn slots(
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
     let _guard = tracing::subscriber::set_default(subscriber.finish());
-    let (network, shared) = (
-        Network::new(Clock::start()),
-        shared(&format!("memory: {{{memory}}}")),
-    );
+    let network = Network::new(Clock::start());
+    let shared = shared(&format!("memory: {{{memory}}}"));
     let _broker = network.listen(([10, 0, 0, 1], 9092).into(), Host::PEER);
     let broker = HostPort {
         host: "10.0.0.1".to_owned(),
@@ -33,7 +31,8 @@ async fn slots(
         delay_ms: round_trip_ms / 2,
         ..Path::LOCAL
     });
-    let (slots, mut in_use) = (shared.wide_slots.as_ref().unwrap(), [0; 3]);
+    let slots = shared.wide_slots.as_ref().unwrap();
+    let mut in_use = [0; 3];
     for count in &mut in_use {
         let mut windows = Vec::from_iter((0..connections).map(|_| ReceiveWindow::default()));
         for window in &mut windows {

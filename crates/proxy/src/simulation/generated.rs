@@ -97,10 +97,8 @@ fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, 
     let is_chosen = chosen.is_some();
     let seeds: Vec<u64> = chosen.map_or_else(|| fixed.collect(), Iterator::collect);
     let runs = seeds.len();
-    let (queue, results) = (
-        Mutex::new(seeds.into_iter()),
-        Mutex::new((BTreeSet::new(), BTreeSet::new())),
-    );
+    let queue = Mutex::new(seeds.into_iter());
+    let results = Mutex::new((BTreeSet::new(), BTreeSet::new()));
     let next_seed = || queue.lock().next();
     let run_seeds = || {
         while let Some(seed) = next_seed() {
@@ -152,7 +150,8 @@ fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, 
 
 /// Returns the outcomes that occurred in a run, including the reasons for which connections were closed.
 fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
-    let (batches, attempts) = (&history.batches, &history.attempts);
+    let batches = &history.batches;
+    let attempts = &history.attempts;
     let failed = || {
         history
             .appends

@@ -115,11 +115,10 @@ impl Generator {
         }
         for topic in TOPICS {
             if !self.random.one_in(3) {
-                let (limits, action) = (
-                    self.limits(),
-                    self.random
-                        .choose(&["reject", "observe", "divert", "divert"]),
-                );
+                let limits = self.limits();
+                let action = self
+                    .random
+                    .choose(&["reject", "observe", "divert", "divert"]);
                 rules.rules.push(Rule {
                     topic,
                     limits,
@@ -168,10 +167,8 @@ impl Generator {
         } else {
             episode.at + self.time(0, 3000)
         };
-        let (is_consumer, mut at) = (
-            self.random.one_in(8),
-            client.connects_at.max(episode.at - 500),
-        );
+        let is_consumer = self.random.one_in(8);
+        let mut at = client.connects_at.max(episode.at - 500);
         for _ in 0..self.random.between(3, 5) {
             let bytes = self
                 .random
@@ -196,12 +193,11 @@ impl Generator {
     fn add_group_member(&mut self) {
         let Episode { at, group, .. } = self.episode();
         let mut client = self.client(group);
-        let (held_ms, processing_ms) = (
-            self.random.choose(&[0, 3000, 20_000]),
-            self.random.choose(&[500, 4000, 15_000]),
-        );
+        let held_ms = self.random.choose(&[0, 3000, 20_000]);
+        let processing_ms = self.random.choose(&[500, 4000, 15_000]);
         let max_bytes = self.random.choose(&[1_000_000, 4_000_000]);
-        (client.connects_at, client.max_in_flight) = (at - 1000, 1);
+        client.connects_at = at - 1000;
+        client.max_in_flight = 1;
         client.habit = Habit::Prefetch { processing_ms };
         client.requests = vec![(at - 500, RequestPlan::Fetch { max_bytes }); 3];
         client.requests[0].1 = RequestPlan::JoinGroup { held_ms };
@@ -209,10 +205,8 @@ impl Generator {
     }
 
     fn add_crowd(&mut self) {
-        let (at, group) = (
-            self.time(2000, LAST_START),
-            self.random.index(self.scenario.brokers),
-        );
+        let at = self.time(2000, LAST_START);
+        let group = self.random.index(self.scenario.brokers);
 
         let mut template = self.client(group);
         let (bytes, requests, size);
@@ -220,7 +214,9 @@ impl Generator {
         let is_consumer = kind < 2;
         if kind == 0 && self.random.one_in(3) {
             // Very many consumers stop reading at once.
-            (bytes, requests, size) = (800_000, 1, 250);
+            bytes = 800_000;
+            requests = 1;
+            size = 250;
             template.habit = Habit::StopReading {
                 at: at - 10,
                 duration_ms: 25_000,
@@ -246,7 +242,9 @@ impl Generator {
             self.add_trouble(&mut template, at, bytes);
         } else {
             // A producer keeps a deep pipeline of small requests full, and its broker is the bottleneck.
-            (bytes, requests, size) = (16_000, 600, 1);
+            bytes = 16_000;
+            requests = 600;
+            size = 1;
             template.max_in_flight = self.random.choose(&[64, 200]);
             template.service = Service::Slow {
                 bytes_per_second: 1_000_000,
@@ -266,7 +264,8 @@ impl Generator {
                 client.group = (group + member) % self.scenario.brokers;
             }
             let at = at + self.time(0, 200);
-            let (group, brokers) = (client.group, self.scenario.brokers);
+            let group = client.group;
+            let brokers = self.scenario.brokers;
             client.requests.extend(
                 (0..requests).map(|_| (at, workload.request(&mut self.random, group, brokers))),
             );
@@ -318,11 +317,10 @@ impl Generator {
             _ => {}
         }
         if client.habit == Habit::None {
-            let (at, exit) = (
-                at + self.time(100, 3000),
-                self.random
-                    .choose(&[Exit::Close, Exit::Reset, Exit::Silence]),
-            );
+            let at = at + self.time(100, 3000);
+            let exit = self
+                .random
+                .choose(&[Exit::Close, Exit::Reset, Exit::Silence]);
             let timeout_ms = self.time(500, 5000);
             client.habit = self.random.choose(&[
                 Habit::None,
@@ -339,7 +337,8 @@ impl Generator {
             group: broker,
             ..
         } = self.episode();
-        let (delay_ms, after_append) = (self.random.choose(&[200, 3000]), self.random.one_in(2));
+        let delay_ms = self.random.choose(&[200, 3000]);
+        let after_append = self.random.one_in(2);
         let kind = self.random.choose(&[
             FaultKind::Slow { delay_ms },
             FaultKind::errors(after_append, episode_at),

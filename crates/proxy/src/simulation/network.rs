@@ -164,7 +164,8 @@ impl simulation::Network for ProxyHost {
         address: SocketAddr,
         limits: Option<BufferLimits>,
     ) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
-        let (network, path) = (Arc::clone(&self.0), self.1);
+        let network = Arc::clone(&self.0);
+        let path = self.1;
         Box::pin(async move {
             let endpoint = network.connect(Host::proxy(limits), address, path).await?;
             Ok(Box::new(endpoint) as _)

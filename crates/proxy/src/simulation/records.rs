@@ -111,10 +111,8 @@ pub(super) fn whole_batches(fetched: &Bytes) -> impl Iterator<Item = Bytes> {
 pub(super) fn decode(batch: &Bytes, decoders: &mut Decoders) -> Vec<DecodedRecord> {
     let open = OpenBatch::open(batch, u64::MAX, decoders).expect("a peer received a damaged batch");
     let records = open.parts().map(|(_, parts)| {
-        let (value, headers) = (
-            open.records().slice(parts.value.clone().unwrap_or(0..0)),
-            headers(&open, &parts),
-        );
+        let value = open.records().slice(parts.value.clone().unwrap_or(0..0));
+        let headers = headers(&open, &parts);
         let id = RecordId {
             batch: open.header().base_timestamp_ms as usize,
             index: parts.sizes.timestamp_delta as usize,

@@ -88,7 +88,8 @@ impl Rules {
         if self.action(topic) == "observe" {
             return Limits::default();
         }
-        let (own, defaults) = (self.rule(topic).map(|rule| rule.limits), self.limits);
+        let own = self.rule(topic).map(|rule| rule.limits);
+        let defaults = self.limits;
         let own = own.unwrap_or_default();
         Limits {
             record_bytes: own.record_bytes.or(defaults.record_bytes),

@@ -106,7 +106,8 @@ fn sample(world: &World, operator: &Operator) -> bool {
     };
     let mut has_live_connection = false;
     for connection in world.network.connections() {
-        let (client, bytes) = (connection.client(), connection.proxy_socket_bytes());
+        let client = connection.client();
+        let bytes = connection.proxy_socket_bytes();
         if bytes > 0 {
             sample.socket_bytes.push((client, bytes));
         }

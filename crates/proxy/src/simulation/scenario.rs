@@ -152,7 +152,8 @@ impl fmt::Display for Scenario {
         let limit = self
             .memory_limit_mib
             .map_or("none".to_owned(), |mib| format!("{mib}MiB"));
-        let (brokers, max_mib) = (self.brokers, self.max_request_bytes / MIB);
+        let brokers = self.brokers;
+        let max_mib = self.max_request_bytes / MIB;
         writeln!(
             f,
             "memory.limit: {limit}, {brokers} brokers that accept requests of {max_mib} MiB"
@@ -289,7 +290,8 @@ impl fmt::Display for ClientPlan {
             return write!(f, "from {}, {consumer}", seconds(self.connects_at));
         }
         let sizes = self.requests.iter().map(|(_, request)| request.bytes());
-        let (count, max_kb) = (self.requests.len(), sizes.max().unwrap_or(0).div_ceil(1000));
+        let count = self.requests.len();
+        let max_kb = sizes.max().unwrap_or(0).div_ceil(1000);
         write!(
             f,
             "acks {:?}, {count} requests of up to {max_kb} kB",

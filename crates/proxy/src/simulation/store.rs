@@ -88,7 +88,8 @@ impl SimulatedStore {
         let mut backup = None;
         self.tamper(path, |content| backup.replace(content)).await;
         sleep(duration_ms).await;
-        let (path, content) = (Path::from(path), backup.unwrap().into());
+        let path = Path::from(path);
+        let content = backup.unwrap().into();
         self.objects.put(&path, content).await.unwrap();
     }
 
@@ -99,7 +100,8 @@ impl SimulatedStore {
         path: Path,
         effect: impl FnOnce(Self, Path) -> F,
     ) -> Result<T> {
-        let (plan, started_at) = (self.world.claims(), self.world.now());
+        let plan = self.world.claims();
+        let started_at = self.world.now();
         let fault = plan
             .store_faults
             .iter()
@@ -107,16 +109,15 @@ impl SimulatedStore {
         if matches!(method, Method::Get | Method::Head) {
             self.world.history.lock().claims.reads.push(started_at);
         }
-        let (fault, range) = (fault.map(|fault| fault.kind), &plan.latency_ms);
+        let fault = fault.map(|fault| fault.kind);
+        let range = &plan.latency_ms;
         let latency_ms = match fault {
             Some(StoreFaultKind::Hang) => return std::future::pending().await,
             Some(StoreFaultKind::Slow { latency_ms }) => latency_ms,
             _ => range.start() + self.random.lock().below(range.end() - range.start() + 1),
         };
-        let (is_write, effect) = (
-            matches!(method, Method::Put | Method::Delete),
-            effect(self.clone(), path.clone()),
-        );
+        let is_write = matches!(method, Method::Put | Method::Delete);
+        let effect = effect(self.clone(), path.clone());
         let arrival = async move {
             sleep(latency_ms / 2).await;
             match fault {

@@ -53,7 +53,8 @@ impl World {
 
     /// Adds a line to the timeline.
     pub(super) fn note(&self, client: Option<usize>, text: impl Into<String>) {
-        let (at, text) = (self.now(), text.into());
+        let at = self.now();
+        let text = text.into();
         self.history
             .lock()
             .timeline

@@ -34,7 +34,8 @@ fn a_new_cluster_id_is_adopted_once_a_client_sees_it_or_it_is_confirmed() {
         with_metadata(move |response| response.cluster_id = Some(text(&shown.lock().unwrap())));
     let proxy = Inside::start(&broker, &[], "");
     let cluster = &proxy.shared.cluster;
-    let (topic, node) = (cluster.topic("orders").unwrap(), cluster.node(1).unwrap());
+    let topic = cluster.topic("orders").unwrap();
+    let node = cluster.node(1).unwrap();
     assert_eq!(
         (cluster.cluster_id().as_deref(), cluster.id_change()),
         (Some("first"), None)

@@ -65,7 +65,8 @@ impl Halves {
         let first_bytes = Arc::new(AtomicUsize::new(0));
         let first_half = Arc::clone(&first_bytes);
         let resume = Arc::new(Mutex::new(CancellationToken::new()));
-        let (session, told) = (Mutex::new(BTreeSet::new()), Arc::clone(&resume));
+        let session = Mutex::new(BTreeSet::new());
+        let told = Arc::clone(&resume);
         let other = batch_of_bytes(OTHER_BYTES).build();
         let topics = [(TOPIC, 1, 1 << 20), (OTHER, 1, 1 << 20)];
         let broker = Broker::start(&topics, move |request, cluster| {
@@ -219,7 +220,8 @@ fn one_connection_streams_topics_without_tickets_and_redeems_the_others() {
     let record = issued.record(&issued.ticket());
     let halves = Halves::start(batch([record]).build());
     let proxy = Inside::start(&halves.broker, &[], &redeems(&issued, "claims*"));
-    let (claims, other) = (halves.topic(TOPIC), halves.topic(OTHER));
+    let claims = halves.topic(TOPIC);
+    let other = halves.topic(OTHER);
     for version in [12, 13, 15, 16, 18] {
         let mut connection = proxy.connect();
         let client_id = connection.client_id.clone();
@@ -280,7 +282,8 @@ fn a_fragmented_fetch_request_is_handled_like_a_complete_one() {
     let halves = Halves::start(batch([record]).build());
     halves.resume.lock().unwrap().cancel();
     let proxy = Inside::start(&halves.broker, &[], &redeems(&issued, "claims*"));
-    let (claims, other) = (halves.topic(TOPIC), halves.topic(OTHER));
+    let claims = halves.topic(TOPIC);
+    let other = halves.topic(OTHER);
     for version in [12, 16] {
         let mut connection = proxy.connect();
         for (nth, at) in [3, 11, 20, 60].into_iter().enumerate() {

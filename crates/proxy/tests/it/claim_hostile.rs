@@ -61,10 +61,8 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
             assert_eq!(fetched, sent);
             continue;
         }
-        let (own, stored) = (
-            BatchHeader::read(fetched).unwrap(),
-            BatchHeader::read(sent).unwrap(),
-        );
+        let own = BatchHeader::read(fetched).unwrap();
+        let stored = BatchHeader::read(sent).unwrap();
         assert_eq!(own.base_offset, stored.base_offset);
         assert_eq!(own.last_offset_delta, stored.last_offset_delta);
         assert_eq!(own.attributes, stored.attributes);

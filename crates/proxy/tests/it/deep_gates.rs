@@ -221,7 +221,8 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
     thread::scope(|scope| {
         let neighbour = scope.spawn(|| {
             let mut connection = proxy.connect();
-            let (mut served, mut held) = (0, 0);
+            let mut served = 0;
+            let mut held = 0;
             // Send at least ten requests, even if all bombs are refused before this thread starts.
             while !is_over.load(Ordering::Relaxed) || served < 10 {
                 let batch = sizegate_test_support::inspect::make::batch(
@@ -238,7 +239,8 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
         });
         // The guard stops the neighbour thread even if an assertion fails.
         let neighbour_ends = OnDrop(&is_over);
-        let (explode, bombs) = (&explode, &bombs);
+        let explode = &explode;
+        let bombs = &bombs;
         thread::scope(|scope| {
             for n in 0..64 {
                 // Most bombs use zstd, because it gives the smallest requests. With the other codecs, a bomb is a megabyte

@@ -178,7 +178,8 @@ fn assert_rubbish_closes(
         asked.then(|| rubbish(request, cluster))
     });
     let proxy = Inside::start(&broker, &[], "");
-    let (mut innocent, mut victim) = (proxy.connect(), proxy.connect());
+    let mut innocent = proxy.connect();
+    let mut victim = proxy.connect();
     assert_works(&mut innocent, &broker);
     assert_works(&mut victim, &broker);
     victim.send_produce(9, -1, &[part(&broker, "orders", 0, 900)]);
@@ -469,10 +470,8 @@ fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response
             let from_proxy = from_proxy.unwrap();
             std::thread::spawn(move || {
                 let to_broker = TcpStream::connect(to).unwrap();
-                let (mut from, mut there) = (
-                    from_proxy.try_clone().unwrap(),
-                    to_broker.try_clone().unwrap(),
-                );
+                let mut from = from_proxy.try_clone().unwrap();
+                let mut there = to_broker.try_clone().unwrap();
                 std::thread::spawn(move || std::io::copy(&mut from, &mut there));
                 let _ = std::io::copy(&mut &to_broker, &mut &from_proxy);
             });

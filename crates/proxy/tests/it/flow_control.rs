@@ -63,10 +63,8 @@ fn occupy_decode_threads(proxy: &Inside) -> OwnedSemaphorePermit {
 fn neither_declared_lengths_nor_incomplete_logins_make_a_request_wait() {
     let (broker, proxy) = sidecar("");
     let login = SaslAuthenticateRequest::default().with_auth_bytes(vec![0; 1_000_000].into());
-    let (login, produce) = (
-        frame(&login, 1, 1, None),
-        request(&broker, -1, Codec::None, 20),
-    );
+    let login = frame(&login, 1, 1, None);
+    let produce = request(&broker, -1, Codec::None, 20);
     let starts = [
         &login[..12],
         &login[..100_000],

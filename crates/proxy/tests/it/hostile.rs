@@ -369,7 +369,9 @@ fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits(
         .producer(7, 0, 0)
         .build();
     let broken = batch_of_bytes(300).magic(7).build();
-    let (small, large, record) = (300, 1_001, 900);
+    let small = 300;
+    let large = 1_001;
+    let record = 900;
     for (name, first) in [
         ("cut", vec![spoiling.slice(..299)]),
         ("whole", vec![spoiling.clone()]),
@@ -412,7 +414,8 @@ fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits(
 fn a_topic_repeated_a_thousand_times_reaches_the_broker_once() {
     let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
-    let (orders, payments) = (broker.topic("orders"), broker.topic("payments"));
+    let orders = broker.topic("orders");
+    let payments = broker.topic("payments");
     // The topics alternate, so each batch gets its own topic entry. Every partition of both topics appears 250 times.
     let parts: Vec<Part> = (0..2000)
         .map(|n| {
@@ -506,7 +509,8 @@ fn a_request_with_ten_thousand_partitions_is_answered_before_the_client_times_ou
     let broker = Broker::healthy(&[("many", 10_000, 1_000), ("few", 4, 1_000)]);
     let proxy = Inside::start(&broker, &[], "");
     let topic = broker.topic("many");
-    let (small, large) = (batch_of_bytes(100).build(), batch_of_bytes(1001).build());
+    let small = batch_of_bytes(100).build();
+    let large = batch_of_bytes(1001).build();
     for (every, version) in [(usize::MAX, 9), (2, 9), (1, 9), (1, 13), (1, 3)] {
         let parts: Vec<Part> = (0..10_000)
             .map(|n| {

@@ -141,7 +141,8 @@ fn a_multi_partition_produce_streams_once_its_last_batch_header_arrives() {
 /// Returns the requests that the proxy must buffer completely before forwarding. Each entry has a name, a configuration and
 /// a frame.
 fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
-    let (orders, other) = (broker.topic("orders"), broker.topic("other"));
+    let orders = broker.topic("orders");
+    let other = broker.topic("other");
     let nobody = Topic {
         name: "nobody".to_owned(),
         ..orders.clone()
@@ -437,7 +438,8 @@ fn requests_cut_at_every_boundary_arrive_byte_for_byte() {
             cuts.iter().map(|cut| (*cut, proxy.connect())).collect();
         std::thread::scope(|scope| {
             for (cut, connection) in &mut clients {
-                let (stream, count) = (&stream, frames.len());
+                let stream = &stream;
+                let count = frames.len();
                 scope.spawn(move || {
                     let (first, last) = stream.split_at(*cut);
                     connection.send_bytes(first);
@@ -590,7 +592,8 @@ fn spliced_and_copied_fetch_responses_arrive_byte_for_byte() {
         std::thread::scope(|scope| {
             for version in [4, 11, 12, 16, 17] {
                 for is_slow in [false, true] {
-                    let (broker, proxy) = (&broker, &proxy);
+                    let broker = &broker;
+                    let proxy = &proxy;
                     scope.spawn(move || {
                         let (requests, responses) = fetches(broker, version);
                         let mut connection = proxy.connect();

@@ -51,7 +51,9 @@ fn clients(in_pieces: &SplittingBroker, proxy: &Inside) -> Vec<Waiting> {
             whole.send_bytes(&request(kind, broker, correlation, "whole"));
             whole.read_frame().unwrap()
         };
-        let (first, second, third) = (expected(1), expected(2), expected(3));
+        let first = expected(1);
+        let second = expected(2);
+        let third = expected(3);
         for (nth, at) in cuts(first.len()).into_iter().enumerate() {
             let mut requests = request(kind, broker, 1, &format!("cut-{at}"));
             let mut expected = vec![first.clone()];

@@ -34,7 +34,8 @@ struct Setting {
 
 impl Setting {
     fn start() -> Self {
-        let (store, shown) = (S3::start(), Arc::<Mutex<Bytes>>::default());
+        let store = S3::start();
+        let shown = Arc::<Mutex<Bytes>>::default();
         let ticket = Arc::clone(&shown);
         let broker = Broker::start(&TOPICS, move |request, cluster| {
             let plain = batch([Record::value("plain")]).build();
@@ -93,7 +94,8 @@ impl Setting {
             .unwrap();
         let answers = CancellationToken::new();
         self.store.script("GET", [Fault::Held(answers.clone())]);
-        let (store, started) = (self.store.clone(), Instant::now());
+        let store = self.store.clone();
+        let started = Instant::now();
         std::thread::spawn(move || {
             eventually(HANG_TIMEOUT, "the value is requested", || {
                 (store.request_count("HELD") > 0).then_some(())
@@ -120,7 +122,8 @@ fn a_fetch_response_waits_for_a_value_after_an_absence() {
             vec![partition_request(0, 0, 1 << 20)],
         )
     });
-    let (mut connection, request) = (setting.proxy.connect(), fetch_request(&topics, 50 << 20));
+    let mut connection = setting.proxy.connect();
+    let request = fetch_request(&topics, 50 << 20);
     setting.assert_waits(|| {
         let topics = connection.ask(&request, 12).responses.into_iter();
         topics
@@ -133,7 +136,8 @@ fn a_fetch_response_waits_for_a_value_after_an_absence() {
 #[test]
 fn a_share_fetch_response_waits_after_an_absence_that_an_acknowledgement_has_not_ended() {
     let setting = Setting::start();
-    let (mut connection, mut epoch) = (setting.proxy.connect(), 0);
+    let mut connection = setting.proxy.connect();
+    let mut epoch = 0;
     let mut ask = |connection: &mut Connection, max_records| {
         let topics = TOPICS.map(|(name, ..)| {
             FetchTopic::default()

@@ -48,7 +48,8 @@ fn relay_to(target: SocketAddr) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     thread::spawn(move || -> io::Result<()> {
         loop {
-            let (near, far) = (listener.accept()?.0, TcpStream::connect(target)?);
+            let near = listener.accept()?.0;
+            let far = TcpStream::connect(target)?;
             for (from, to) in [(near.try_clone()?, far.try_clone()?), (far, near)] {
                 thread::spawn(move || forward_in_pages(from, to));
             }
@@ -71,12 +72,16 @@ fn fetched(request: &Request) -> Vec<u8> {
 
 /// Reads a response. Returns its size, and the number of stalls after its first bytes.
 fn receive(connection: &Connection) -> (usize, usize) {
-    let (mut stream, mut length, mut piece) = (connection.stream(), [0; 4], [0; 16 * 1024]);
+    let mut stream = connection.stream();
+    let mut length = [0; 4];
+    let mut piece = [0; 16 * 1024];
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     stream.read_exact(&mut length).unwrap();
-    let (bytes, mut stalls) = (u32::from_be_bytes(length) as usize, 0);
+    let bytes = u32::from_be_bytes(length) as usize;
+    let mut stalls = 0;
     for at in (0..bytes).step_by(piece.len()) {
-        let (started, wanted) = (Instant::now(), piece.len().min(bytes - at));
+        let started = Instant::now();
+        let wanted = piece.len().min(bytes - at);
         stream.read_exact(&mut piece[..wanted]).unwrap();
         stalls += usize::from(started.elapsed() >= STALL);
     }
@@ -99,7 +104,8 @@ fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64) -> u
         let yaml = format!("memory: {{limit: 128MiB, socket_buffer: {setting}}}");
         let proxy = Inside::start_with(&format!("'{relay}'"), &broker, &[], &yaml);
         let mut connection = Connection::open(relay_to(proxy.address()));
-        let (started, mut stalls) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut stalls = 0;
         for (offset, bytes) in (0..).zip(SIZES.repeat(ROUNDS)) {
             stalls += transfer(&mut connection, &broker, bytes, offset);
             assert!(

@@ -55,7 +55,8 @@ fn the_merged_response_has_the_address_of_every_new_leader() {
             let mut response = scripted::produce_response(&request.decode(), request.version);
             let result = &mut response.responses[0].partition_responses[0];
             let leader = BrokerId(1 + result.index % 2);
-            (result.error_code, result.current_leader.leader_id) = (6, leader);
+            result.error_code = 6;
+            result.current_leader.leader_id = leader;
             response.node_endpoints = vec![
                 NodeEndpoint::default()
                     .with_node_id(leader)
@@ -101,10 +102,8 @@ fn a_truncated_request_gets_no_response_for_its_earlier_parts() {
 fn a_drain_waits_for_the_last_part() {
     let broker = failing_second(5_000_000);
     let proxy = Inside::start(&broker, &[], "memory: {limit: 64MiB}");
-    let (mut connection, request) = (
-        proxy.connect(),
-        frame(&too_large_to_buffer(&broker), 9, 1, None),
-    );
+    let mut connection = proxy.connect();
+    let request = frame(&too_large_to_buffer(&broker), 9, 1, None);
     connection.send_bytes(&request[..9_000_000]);
     proxy.wait_for_metric("split_requests_total", &[], 1.0);
     proxy.drain();

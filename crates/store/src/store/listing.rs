@@ -23,7 +23,8 @@ impl Store {
         prefix: &str,
         mut visit: impl FnMut(ObjectInfo),
     ) -> Result<(), Failure> {
-        let (client, prefix) = (self.client(), self.path(prefix));
+        let client = self.client();
+        let prefix = self.path(prefix);
         let mut open = None;
         let mut last: Option<Path> = None;
         // Resuming an unordered listing (a directory, S3 Express) would skip objects.
@@ -55,7 +56,8 @@ impl Store {
     /// # Errors
     /// The store could not be listed.
     pub async fn has_values(&self, prefix: &str) -> Result<bool, Failure> {
-        let (client, prefix) = (self.client(), self.path(prefix));
+        let client = self.client();
+        let prefix = self.path(prefix);
         let is_value =
             |object| std::future::ready(!Namespace::is_marker(&self.listed(&object).key));
         let search = || async {
@@ -70,7 +72,8 @@ impl Store {
 
     /// Returns the names of the folders directly below a prefix.
     pub(crate) async fn folders(&self, prefix: &str) -> Result<BTreeSet<String>, Failure> {
-        let (client, prefix) = (self.client(), self.path(prefix));
+        let client = self.client();
+        let prefix = self.path(prefix);
         let listing = self.run(0, || async {
             let listing = client.list_with_delimiter(Some(&prefix)).await;
             listing.map_err(|error| Failure::of(&error))

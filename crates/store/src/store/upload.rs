@@ -156,7 +156,8 @@ impl Store {
         let Err(error) = self.write(&put.path, put.object, PutMode::Create).await else {
             return Ok(PutOutcome::Created);
         };
-        let (failure, details) = (Failure::of(&error), ErrorDetails::of(&error));
+        let failure = Failure::of(&error);
+        let details = ErrorDetails::of(&error);
         let is_unsupported = details.is_not_implemented(&error);
         if !is_unsupported && !failure.is_already_stored(&error) {
             // MinIO answers a conditional write of an existing object by closing the connection mid-request.

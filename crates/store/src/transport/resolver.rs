@@ -39,7 +39,8 @@ impl Resolve for Resolver {
 
 impl DnsResolver for Resolver {
     fn resolve(&self, host: &str) -> DnsFuture {
-        let (resolver, host) = (*self, host.to_owned());
+        let resolver = *self;
+        let host = host.to_owned();
         Box::pin(async move {
             Ok(resolver
                 .lookup(&host)

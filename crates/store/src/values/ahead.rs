@@ -98,7 +98,8 @@ impl ValueReader {
     /// Starts reading a value that a consumer is expected to ask for soon, unless it is already known. Returns `false` if
     /// nothing can be read ahead at the moment, because memory is short or the store is busy or failing.
     pub fn read_ahead(&self, wanted: &WantedValue) -> bool {
-        let (key, bytes) = (wanted.key(), wanted.memory_bytes());
+        let key = wanted.key();
+        let bytes = wanted.memory_bytes();
         let mut cache = self.reader.lock();
         if wanted.unverified.is_some() || cache.contains(&key) {
             return true;
@@ -112,7 +113,8 @@ impl ValueReader {
         let memory = Arc::new(Mutex::new(Some(memory)));
         let read = Arc::new(ReadState::new(&wanted.ticket));
         cache.insert_pending(key.clone(), Arc::clone(&read));
-        let (reader, wanted) = (Arc::clone(&self.reader), wanted.clone());
+        let reader = Arc::clone(&self.reader);
+        let wanted = wanted.clone();
         let reading = reader.run_ahead(wanted, read, Arc::clone(&memory));
         let task = self.runtime.spawn(system::task(reading)).abort_handle();
         let unclaimed = &mut cache.unclaimed;
@@ -129,7 +131,8 @@ impl ValueReader {
 
 impl Reader {
     async fn run_ahead(self: Arc<Self>, wanted: WantedValue, read: Arc<ReadState>, memory: Memory) {
-        let (key, value) = (wanted.key(), self.fetch_once(&wanted).await);
+        let key = wanted.key();
+        let value = self.fetch_once(&wanted).await;
         let memory = {
             // The cache's lock keeps a cancellation from coming between these steps.
             let mut cache = self.lock();

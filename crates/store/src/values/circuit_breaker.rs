@@ -254,7 +254,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_bucket_opens_the_circuit_and_allows_one_probe_at_a_time() {
-        let (breaker, now) = (CircuitBreaker::default(), Instant::now());
+        let breaker = CircuitBreaker::default();
+        let now = Instant::now();
         assert_eq!(breaker.check(&key("a", 1), now), None);
         breaker.record(&key("a", 1), Some(&failure("NoSuchBucket")), now);
         for topic in ["a", "b"] {
@@ -285,7 +286,8 @@ mod tests {
 
     #[test]
     fn a_paused_prefix_does_not_keep_the_probe_slot_of_the_store() {
-        let (breaker, mut now) = (CircuitBreaker::default(), Instant::now());
+        let breaker = CircuitBreaker::default();
+        let mut now = Instant::now();
         for n in 0..20 {
             now += MAX_BACKOFF;
             assert_eq!(breaker.check(&key("a", n), now), None);
@@ -299,7 +301,8 @@ mod tests {
 
     #[test]
     fn a_single_denied_object_does_not_open_the_prefix_circuit() {
-        let (breaker, now) = (CircuitBreaker::default(), Instant::now());
+        let breaker = CircuitBreaker::default();
+        let now = Instant::now();
         let denied = failure("AccessDenied");
         for _ in 0..10 {
             breaker.record(&key("a", 1), Some(&denied), now);
@@ -322,7 +325,8 @@ mod tests {
 
     #[test]
     fn per_object_errors_do_not_open_the_circuit_and_transient_errors_do_not_close_it() {
-        let (breaker, now) = (CircuitBreaker::default(), Instant::now());
+        let breaker = CircuitBreaker::default();
+        let now = Instant::now();
         for code in ["InvalidObjectState", "KMS.DisabledException"] {
             breaker.record(&key("a", 1), Some(&failure(code)), now);
             assert_eq!(breaker.check(&key("a", 2), now), None, "{code}");

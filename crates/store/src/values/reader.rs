@@ -343,7 +343,8 @@ impl Reader {
     pub(super) async fn fetch_once(&self, wanted: &WantedValue) -> Option<Bytes> {
         let source = self.sources.get(wanted.store).ok()?;
         let _permit = source.requests.try_acquire().ok()?;
-        let (store, started) = (source.topics.store(), Instant::now());
+        let store = source.topics.store();
+        let started = Instant::now();
         let store = store.clone().with_retry_policy(RetryPolicy {
             attempts: 1,
             ..store.retry_policy

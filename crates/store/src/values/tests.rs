@@ -85,7 +85,8 @@ fn written_at(wanted: WantedValue, at_ms: u64) -> WantedValue {
 #[tokio::test]
 async fn a_cached_value_expires_even_if_it_is_pinned_and_in_use() {
     let fixture = Fixture::with_memory(4 * MIB);
-    let (used, idle) = (fixture.stored(1024).await, fixture.stored(2048).await);
+    let used = fixture.stored(1024).await;
+    let idle = fixture.stored(2048).await;
     let before = Instant::now();
     let mut pins = Vec::new();
     for wanted in [&used, &idle] {
@@ -104,7 +105,8 @@ async fn a_cached_value_expires_even_if_it_is_pinned_and_in_use() {
 #[tokio::test]
 async fn a_pinned_value_stays_cached_only_while_its_object_exists() {
     let fixture = Fixture::with_memory(4 * MIB);
-    let (kept, deleted) = (fixture.stored(1024).await, fixture.stored(2048).await);
+    let kept = fixture.stored(1024).await;
+    let deleted = fixture.stored(2048).await;
     let unpinned = fixture.stored(4096).await;
     let mut pins = Vec::new();
     for wanted in [&kept, &deleted, &unpinned] {
@@ -113,7 +115,8 @@ async fn a_pinned_value_stays_cached_only_while_its_object_exists() {
         pins.push(pending.pin().unwrap());
     }
     drop(pins.pop());
-    let (reader, expiry) = (&fixture.values.reader, Instant::now() + MAX_CACHE_AGE);
+    let reader = &fixture.values.reader;
+    let expiry = Instant::now() + MAX_CACHE_AGE;
     fixture.store.delete(&deleted.place).await.unwrap();
     let due = reader.lock().due_for_revalidation(expiry);
     assert_eq!(due.len(), pins.len());
@@ -130,7 +133,8 @@ async fn a_pinned_value_stays_cached_only_while_its_object_exists() {
 async fn an_erasure_covers_earlier_tickets_but_not_a_later_loss() {
     let fixture = Fixture::with_memory(4 * MIB);
     let old = written_at(fixture.stored(1024).await, unix_millis(SystemTime::now()));
-    let (store, key) = (&fixture.store, &old.place);
+    let store = &fixture.store;
+    let key = &old.place;
     assert!(store.copy(key, &key.in_trash()).await.unwrap());
     // The signature does not cover a ticket's timestamp, so it can be forged. A far-future timestamp must not make the
     // erasure apply to all future tickets.
@@ -182,7 +186,8 @@ async fn an_erased_value_needs_no_grace_period_and_can_be_stored_again() {
 #[tokio::test]
 async fn a_large_value_does_not_wait_behind_values_that_were_cached_after_it() {
     let fixture = Fixture::with_memory(4 * MIB);
-    let (small, large) = (fixture.stored(2 * MIB).await, fixture.stored(3 * MIB).await);
+    let small = fixture.stored(2 * MIB).await;
+    let large = fixture.stored(3 * MIB).await;
     let mut small = fixture.values.begin(&small, false).unwrap();
     let mut large = fixture.values.begin(&large, true).unwrap();
     assert_eq!(small.outcome().await.unwrap().len(), 2 * MIB);
@@ -209,7 +214,8 @@ async fn a_value_that_is_uploaded_again_is_not_lost_for_its_new_ticket() {
 #[tokio::test]
 async fn a_pinned_value_is_evicted_only_for_a_read_that_cannot_proceed() {
     let fixture = Fixture::with_memory(4 * MIB);
-    let (pinned, other) = (fixture.stored(2 * MIB).await, fixture.stored(3 * MIB).await);
+    let pinned = fixture.stored(2 * MIB).await;
+    let other = fixture.stored(3 * MIB).await;
     let mut subscription = fixture.values.begin(&pinned, true).unwrap();
     let _pin = subscription.pin().unwrap();
     subscription.outcome().await.unwrap();

@@ -60,7 +60,8 @@ fn the_digest_decides_about_an_object_that_is_not_larger_than_its_value() {
 fn an_object_that_is_replaced_between_two_reads_is_not_corrupt() {
     let value = text(1, 100_000);
     let (ticket, key, object) = offloaded(&value, ObjectForm::Zstd);
-    let (s3, resume) = (S3::start(), CancellationToken::new());
+    let s3 = S3::start();
+    let resume = CancellationToken::new();
     s3.put(&key, &padded(&object, 60_000), SystemTime::now());
     s3.script("GET", [Fault::NoFault, Fault::Held(resume.clone())]);
     let store = store_on(&s3, quick());

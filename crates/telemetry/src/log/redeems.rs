@@ -57,7 +57,8 @@ impl RedeemLog {
 
     /// Logs a record whose value was erased, once it is in the fallback topic.
     pub fn log_erased(&self, (topic, partition, offset): Position<'_>) {
-        let (class, code) = ("erased", "Erased");
+        let class = "erased";
+        let code = "Erased";
         if self.erased.is_first(key(topic, code), |()| ()) {
             info!(
                 target: "sizegate::redeem",
@@ -78,7 +79,8 @@ impl RedeemLog {
         (topic, partition, offset): Position<'_>,
         fallback_topic: &str,
     ) {
-        let (class, code) = ("erased", "FallbackNotWritten");
+        let class = "erased";
+        let code = "FallbackNotWritten";
         if self.erased.is_first(key(topic, code), |()| ()) {
             warn!(
                 target: "sizegate::redeem",
@@ -133,7 +135,8 @@ impl RedeemLog {
 
     /// Logs a batch that a share consumer receives as it is stored, because it is too large to be opened.
     pub fn log_unopened(&self, (topic, partition, offset): Position<'_>) {
-        let (class, code) = ("config", "BatchTooLarge");
+        let class = "config";
+        let code = "BatchTooLarge";
         if self.passed.is_first(key(topic, code), |()| ()) {
             error!(
                 target: "sizegate::redeem",

@@ -125,12 +125,11 @@ fn number(limit: f64) -> Value {
 
 impl<'a> Effective<'a> {
     pub(super) fn of(side: &'a Side<'_>, topic: &str, client: &ClientRules) -> Self {
-        let (comparison, rules) = (&side.comparison, &side.comparison.policy);
+        let comparison = &side.comparison;
+        let rules = &side.comparison.policy;
         let policy = rules.for_client(topic, client);
-        let (own, rule) = (
-            rules.rule_for_client(topic, client),
-            rules.rule_in_effect(topic, client),
-        );
+        let own = rules.rule_for_client(topic, client);
+        let rule = rules.rule_in_effect(topic, client);
         let batch = comparison.batch_limit(&policy, topic);
         let sizes = batch
             .iter()

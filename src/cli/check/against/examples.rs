@@ -169,11 +169,9 @@ pub(super) fn clients(configs: [&Config; 2]) -> Option<Vec<Identity>> {
         }
         Some(names)
     };
-    let (ids, principals, programs) = (
-        names(|it| &it.client_ids)?,
-        names(|it| &it.principals)?,
-        names(|it| &it.software)?,
-    );
+    let ids = names(|it| &it.client_ids)?;
+    let principals = names(|it| &it.principals)?;
+    let programs = names(|it| &it.software)?;
     let pairs = programs.iter().flat_map(|software| {
         principals
             .iter()

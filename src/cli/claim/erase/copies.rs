@@ -325,7 +325,8 @@ impl Search<'_> {
     /// Lists a topic's objects, because an object with the value may have no ticket left.
     async fn stores(&mut self, namespace: &Namespace, topic: &str) {
         let VerifiedTicket { ticket, location } = self.verified;
-        let (digest, prefix) = (ticket.sha256.hex(), namespace.prefix(topic));
+        let digest = ticket.sha256.hex();
+        let prefix = namespace.prefix(topic);
         for (kind, store) in self.context.stores.iter() {
             let address = self.context.address(kind);
             let listed = store.list(&prefix, |object| {

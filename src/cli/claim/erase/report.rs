@@ -75,7 +75,9 @@ impl ErasureReport<'_> {
     }
 
     pub(super) fn outcome(&self) -> CommandOutput {
-        let (record, location, copies) = (&self.args.record, &self.verified.location, &self.copies);
+        let record = &self.args.record;
+        let location = &self.verified.location;
+        let copies = &self.copies;
         let is_erased = if self.is_applied() {
             !self.is_written_again
         } else {
@@ -114,7 +116,8 @@ impl ErasureReport<'_> {
 
     /// Returns the addresses that the object has in earlier stores and in the mirrors' own stores.
     fn in_other_stores(&self) -> BTreeSet<String> {
-        let (claim, location) = (self.context.claim, &self.verified.location);
+        let claim = self.context.claim;
+        let location = &self.verified.location;
         let earlier = match (location.store, &claim.reference_store) {
             (StoreKind::Reference, Some(reference)) => &reference.earlier,
             _ => &claim.earlier_stores,

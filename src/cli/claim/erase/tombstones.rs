@@ -80,7 +80,8 @@ impl Tombstones {
         let mut scan = reader.scan(ranges, MAX_DECODED_BATCH_BYTES);
         let mut latest = BTreeMap::<i32, LatestRecords>::new();
         while let Some(stored) = scan.fetch().await? {
-            let (partition, header) = (stored.partition, BatchHeader::read(&stored.bytes).ok());
+            let partition = stored.partition;
+            let header = BatchHeader::read(&stored.bytes).ok();
             let transaction = header
                 .filter(|it| it.is_transactional())
                 .map(|it| it.producer_id);

@@ -88,7 +88,8 @@ impl Executor<'_> {
 
     async fn execute(&self, planned: &PlannedStep) -> Result<StepOutcome, Failure> {
         let store = self.context.stores.get(planned.store)?;
-        let (key, listed) = (&planned.object_key, &planned.listed);
+        let key = &planned.object_key;
+        let listed = &planned.listed;
         match planned.step {
             GcAction::Restore => self.restore(store, planned).await,
             _ if !self.applies => Ok(StepOutcome::Done(MoveOutcome::Moved)),

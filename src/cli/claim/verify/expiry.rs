@@ -63,7 +63,8 @@ impl Expiry {
 
     /// Returns a sentence on those tickets, if there are any.
     pub(super) fn text(&self) -> Option<String> {
-        let (tickets, first) = (counted(self.tickets, "ticket"), rfc3339(self.first?));
+        let tickets = counted(self.tickets, "ticket");
+        let first = rfc3339(self.first?);
         Some(match self.max_age {
             Some(_) => format!(
                 "The objects of {tickets} can expire before their records, the first at {first}. Run \

@@ -40,7 +40,8 @@ impl Markers {
         context: &ClaimContext<'_>,
         verified: &VerifiedTicket,
     ) -> Result<Option<u64>, Failure> {
-        let (store, location) = (context.store_of(verified)?, &verified.location);
+        let store = context.store_of(verified)?;
+        let location = &verified.location;
         let marker = location.key.erasure_marker();
         let (folder, _) = marker.key().rsplit_once('/').unwrap_or_default();
         let place = (location.store, folder.to_owned());

@@ -122,7 +122,8 @@ fn hang(file: &Path) {
 fn clients_are_accepted_during_each_read_of_a_changed_certificate() {
     let broker = Broker::healthy(&TOPICS);
     let certs = Certs::generate(&new_dir("certs"));
-    let (cert, key) = (certs.cert("server"), certs.key("server"));
+    let cert = certs.cert("server");
+    let key = certs.key("server");
     let tls = format!(
         "tls: {{cert_file: {}, key_file: {}}}",
         cert.display(),

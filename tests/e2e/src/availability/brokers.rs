@@ -107,7 +107,8 @@ fn readiness_needs_a_broker_that_clients_can_be_sent_to() {
 
 #[test]
 fn a_store_outage_shows_in_the_body_of_readyz_and_does_not_fail_it() {
-    let (broker, folder) = (Broker::healthy(&TOPICS), tempfile::tempdir().unwrap());
+    let broker = Broker::healthy(&TOPICS);
+    let folder = tempfile::tempdir().unwrap();
     let store = folder.path().join("store");
     std::fs::create_dir(&store).unwrap();
     let yaml = format!(

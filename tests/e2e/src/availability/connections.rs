@@ -17,7 +17,8 @@ const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 100_000_000)];
 
 /// Starts a proxy with these limits on open files, and returns it with its client and admin addresses.
 fn with_open_files(broker: &Broker, soft: u32, hard: u32) -> (Supervised, SocketAddr, SocketAddr) {
-    let (dir, port) = (new_dir("limited"), ports::free_ports(3));
+    let dir = new_dir("limited");
+    let port = ports::free_ports(3);
     let [clients, admin] = [port, port + 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let config = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\nadmin: {{bind: '{admin}'}}\n\
@@ -172,7 +173,8 @@ fn both_sides_of_an_idle_connection_use_tcp_keepalive() {
 
 #[test]
 fn the_log_names_the_proxy_protocol_on_plain_and_tls_listeners() {
-    let (broker, dir) = (Broker::healthy(&TOPICS), tempfile::tempdir().unwrap());
+    let broker = Broker::healthy(&TOPICS);
+    let dir = tempfile::tempdir().unwrap();
     let certs = Certs::generate(&dir.path().join("certs"));
     let tls = format!(
         "tls: {{cert_file: {}, key_file: {}}}",

@@ -19,7 +19,8 @@ const RARELY: &str = "admin: {refresh_interval: 1h}";
 
 /// Starts clusters `a` and `b`, a name that leads to `a`, and a replica.
 fn start(admin: &str) -> (Site, Site, Name, Sizegate) {
-    let (a, b) = (Site::start("a"), Site::start("b"));
+    let a = Site::start("a");
+    let b = Site::start("b");
     let name = Name::of(&a.broker.bootstrap());
     let sizegate = proxy(&name.bootstrap(), admin);
     (a, b, name, sizegate)

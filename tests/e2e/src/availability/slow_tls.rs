@@ -38,7 +38,8 @@ fn the_bytes_of_an_incomplete_tls_record_count_as_progress() {
     let broker = Broker::healthy(&[("orders", 1, 100_000_000)]);
     let dir = tempfile::tempdir().unwrap();
     let certs = Certs::generate(&dir.path().join("certs"));
-    let (cert, key) = (certs.cert("server"), certs.key("server"));
+    let cert = certs.cert("server");
+    let key = certs.key("server");
     let tls = format!(
         "tls: {{cert_file: {}, key_file: {}}}",
         cert.display(),

@@ -22,7 +22,8 @@ fn an_expired_certificate_is_reported_by_check_and_at_start() {
         &advice.to_string(),
         "listener.tls.cert_file: a certificate in `expired.crt` has expired",
     );
-    let (cert, key) = (certs.cert("expired"), certs.key("expired"));
+    let cert = certs.cert("expired");
+    let key = certs.key("expired");
     let tls = format!(
         "tls: {{cert_file: {}, key_file: {}}}",
         cert.display(),

@@ -7,10 +7,8 @@ use super::{Folder, HANG_TIMEOUT};
 #[test]
 fn rotated_token_and_store_option_files_trigger_one_reload_each() {
     let folder = Folder::new();
-    let (token, secret) = (
-        folder.write("token", "first"),
-        folder.write("secret", "first"),
-    );
+    let token = folder.write("token", "first");
+    let secret = folder.write("secret", "first");
     let endpoint = super::unused_address();
     let yaml = format!(
         "claim_check:\n  store: s3://bucket\n  keys: [{{id: k1, secret: {}}}]\n  store_options: {{endpoint: \

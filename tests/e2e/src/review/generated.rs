@@ -106,7 +106,8 @@ fn pair(random: &mut Random, store: &str) -> [String; 2] {
         let old = Vec::from_iter((0..random.between(1, 4)).map(|name| rule(random, name)));
         let mut new = old.clone();
         for name in 4..random.between(5, 6) {
-            let (at, other) = (random.index(new.len()), random.index(new.len()));
+            let at = random.index(new.len());
+            let other = random.index(new.len());
             match random.below(5) {
                 0 => new.insert(at, rule(random, name)),
                 1 if new.len() > 1 => drop(new.remove(at)),
@@ -114,7 +115,8 @@ fn pair(random: &mut Random, store: &str) -> [String; 2] {
                 _ => change(random, &mut new[at]),
             }
         }
-        let (default_bytes, has_family) = (random.choose(&[6_000, 200_000]), random.one_in(3));
+        let default_bytes = random.choose(&[6_000, 200_000]);
+        let has_family = random.one_in(3);
         let files = [old, new].map(|rules| {
             let family =
                 json!({"main": "a", "dead_letter": ["a-dlt"], "writer_max_request_size": "none"});
@@ -197,7 +199,8 @@ fn lists(group: &Value, topic: &str) -> bool {
 #[test]
 fn whatever_only_the_new_file_refuses_is_in_a_stricter_group_and_every_example_is_real() {
     let first: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let (mut refusals, mut examples) = (0, 0);
+    let mut refusals = 0;
+    let mut examples = 0;
     for seed in first..first + PAIRS {
         let dir = new_dir("review");
         let store = format!(

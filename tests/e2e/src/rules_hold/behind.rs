@@ -298,8 +298,10 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
 #[test]
 fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
     for version in [9, 13] {
-        let (behind, ahead) = (View::nothing(), View::of(1));
-        let (one, two) = (broker(&behind), broker(&ahead));
+        let behind = View::nothing();
+        let ahead = View::of(1);
+        let one = broker(&behind);
+        let two = broker(&ahead);
         let nodes = vec![(1, one.cluster.address), (2, two.cluster.address)];
         for view in [&behind, &ahead] {
             view.lock().unwrap().nodes = nodes.clone();
@@ -362,7 +364,8 @@ fn a_rule_is_enforced_while_and_after_the_topic_is_hidden_from_the_control_plane
     holds(0, "before");
     {
         let mut view = view.lock().unwrap();
-        (view.is_listed, view.error) = (false, TOPIC_AUTHORIZATION_FAILED);
+        view.is_listed = false;
+        view.error = TOPIC_AUTHORIZATION_FAILED;
     }
     listed_anew(&view);
     holds(0, "hidden");
@@ -371,7 +374,8 @@ fn a_rule_is_enforced_while_and_after_the_topic_is_hidden_from_the_control_plane
     holds(1, "hidden, added");
     {
         let mut view = view.lock().unwrap();
-        (view.is_listed, view.error) = (true, 0);
+        view.is_listed = true;
+        view.error = 0;
     }
     holds(1, "given back");
     listed_anew(&view);
@@ -401,7 +405,8 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
     // counters.
     {
         let mut view = view.lock().unwrap();
-        (view.is_listed, view.error) = (false, UNKNOWN_TOPIC_OR_PARTITION);
+        view.is_listed = false;
+        view.error = UNKNOWN_TOPIC_OR_PARTITION;
     }
     let counted = |verdict: &str| {
         let labels = [("topic", "orders"), ("verdict", verdict)];
@@ -412,11 +417,14 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
     });
     {
         let mut view = view.lock().unwrap();
-        (view.is_listed, view.error, view.partitions) = (true, 0, 2);
+        view.is_listed = true;
+        view.error = 0;
+        view.partitions = 2;
     }
     listed_anew(&view);
     for (version, connection) in &mut sessions {
-        let (forwarded, refused) = (counted("forwarded"), counted("refused"));
+        let forwarded = counted("forwarded");
+        let refused = counted("refused");
         assert_eq!(
             send(connection, *version, &[Part::at(&topic, 1, small())]),
             [0]
@@ -455,7 +463,9 @@ fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
     let barrier = Barrier::new(ASKERS);
     std::thread::scope(|scope| {
         for asker in 0..ASKERS {
-            let (sizegate, topic, barrier) = (&sizegate, &topic, &barrier);
+            let sizegate = &sizegate;
+            let topic = &topic;
+            let barrier = &barrier;
             scope.spawn(move || {
                 let mut connection = Connection::open(sizegate.node(1));
                 for round in 0..ROUNDS {

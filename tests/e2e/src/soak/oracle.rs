@@ -219,7 +219,8 @@ fn check_writer(
     places: &Places,
     placeholders: &HashSet<(&str, i32, i64)>,
 ) -> Vec<String> {
-    let (name, replaces) = (writer.name, writer.topic == REPLACING);
+    let name = writer.name;
+    let replaces = writer.topic == REPLACING;
     let diverts = replaces || writer.topic == DIVERTING;
     let mut unclaimed = if replaces { placeholders.len() } else { 0 };
     let mut wrong = Vec::new();

@@ -28,7 +28,8 @@ fn at_most_48_pipelined_requests_are_uploaded_if_the_broker_reports_no_permissio
             vec![Step::Wait(delay), Step::Send(request.response(&response))]
         })
     });
-    let (topic, store) = (broker.topic("scans"), Store::folder());
+    let topic = broker.topic("scans");
+    let store = Store::folder();
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
     let sizegate = Sizegate::builder(&broker.bootstrap()).yaml(&yaml).start();
     let mut connection = Connection::open(sizegate.node(1));

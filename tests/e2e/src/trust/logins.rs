@@ -9,7 +9,8 @@ use super::{claim_check, large, offloading};
 fn a_listener_without_logins_gets_no_additional_request() {
     use sizegate_test_support::scripted::Broker;
     let broker = Broker::healthy(&[("scans", 1, 1_000_000)]);
-    let (topic, store) = (broker.topic("scans"), Store::folder());
+    let topic = broker.topic("scans");
+    let store = Store::folder();
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
     let sizegate = Sizegate::builder(&broker.bootstrap()).yaml(&yaml).start();
     let mut connection = Connection::open(sizegate.node(1));

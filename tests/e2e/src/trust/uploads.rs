@@ -25,7 +25,8 @@ fn uploads_stop_after_a_denied_batch_if_the_broker_reports_no_permissions() {
             vec![Step::Send(request.response(&response))]
         })
     });
-    let (topic, store) = (broker.topic("scans"), Store::folder());
+    let topic = broker.topic("scans");
+    let store = Store::folder();
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
     let sizegate = Sizegate::builder(&broker.bootstrap()).yaml(&yaml).start();
     let mut connection = Connection::open(sizegate.node(1));

@@ -35,7 +35,8 @@ fn a_broken_store_is_named_in_every_view_until_it_works_again() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let [topic, fallback] = ["documents", "fallback"].map(|stem| kafka.topic(stem, 1, &[]).name);
     let folder = tempfile::tempdir().unwrap();
-    let (store, away) = (folder.path().join("store"), folder.path().join("away"));
+    let store = folder.path().join("store");
+    let away = folder.path().join("away");
     let place = format!("file://{}", store.display());
     let yaml = format!(
         "claim_check: {{store: '{place}', fallback: {{topic: {fallback}}}, keys: [{{id: k1, secret: '{}'}}]}}\n\
@@ -105,11 +106,10 @@ fn a_side_topic_without_a_leader_is_named_in_every_view_until_it_has_one() {
 fn slow_and_killed_replicas_make_every_view_incomplete_and_a_slow_own_address_does_not() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("replicated", 1, &[]).name;
-    let (mut here, mut there) = (Sizegate::start(kafka, ""), Sizegate::start(kafka, ""));
-    let (own, peer) = (
-        StoreLink::start(here.admin().port()),
-        there.admin().to_string(),
-    );
+    let mut here = Sizegate::start(kafka, "");
+    let mut there = Sizegate::start(kafka, "");
+    let own = StoreLink::start(here.admin().port());
+    let peer = there.admin().to_string();
     let config = here.process().dir().join("sizegate.yaml");
     let bind = format!("admin: {{bind: {}", here.admin());
     let peers = format!("{bind}, peers: [127.0.0.1:{}, {peer}]", own.port);
@@ -124,10 +124,8 @@ fn slow_and_killed_replicas_make_every_view_incomplete_and_a_slow_own_address_do
     });
     own.set(Condition::Stalled);
     look(&here, "ownAddress", 1, &[]);
-    let (pid, config) = (
-        there.process().pid().to_string(),
-        config.display().to_string(),
-    );
+    let pid = there.process().pid().to_string();
+    let config = config.display().to_string();
     look(
         &here,
         "replicas",

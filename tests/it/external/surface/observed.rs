@@ -362,7 +362,8 @@ fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
 /// with prepared state.
 fn list_observations(entries: &mut Entries) {
     let state = crate::external::page::crowd::crowd();
-    let (topic, consumer) = ("orders".to_owned(), Peer::new("app", "java", "10.0.0.7:1"));
+    let topic = "orders".to_owned();
+    let consumer = Peer::new("app", "java", "10.0.0.7:1");
     state.observed.oversized.record(OversizedFetch {
         topic: topic.clone(),
         partition: 0,
@@ -473,7 +474,9 @@ fn list_offline_commands(entries: &mut Entries) {
     );
 
     let certs = Certs::generate(dir.path());
-    let (ca, cert, key) = (certs.ca(), certs.cert("server"), certs.key("server"));
+    let ca = certs.ca();
+    let cert = certs.cert("server");
+    let key = certs.key("server");
     let secured = json!({
         "cluster": {
             "bootstrap_servers": ["localhost:9092"],

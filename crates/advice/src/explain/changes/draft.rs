@@ -211,7 +211,8 @@ impl Draft<'_> {
     /// Plans room for the producer's full batches, if its limit sizes them and is raised, or if `is_total` says that its
     /// batches are refused anyway. Returns a note if the limit had to be assumed.
     fn make_room(&mut self, is_total: bool) -> Option<String> {
-        let (question, needs) = (self.original.question, self.plan.needs);
+        let question = self.original.question;
+        let needs = self.plan.needs;
         let profile = question.profile();
         let raised_bytes = needs
             .full_batch_bytes
@@ -427,7 +428,8 @@ impl Draft<'_> {
         };
         let (owner, _) = self.rule_owner(&self.question.topic);
         let (family, ruled) = self.inspect(|case| {
-            let (policy, asked) = (case.facts.policy, case.question.topic.as_str());
+            let policy = case.facts.policy;
+            let asked = case.question.topic.as_str();
             let mains = [owner.as_str(), asked];
             let members = mains
                 .iter()

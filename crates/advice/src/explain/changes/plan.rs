@@ -286,7 +286,8 @@ fn path(target: &Target) -> Vec<&'static str> {
 
 /// Renders values as nested YAML mappings.
 fn yaml(values: &[(&Target, u64)]) -> String {
-    let (mut lines, mut previous) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut previous = Vec::new();
     for (target, value) in values {
         let path = path(target);
         let shared = path.iter().zip(&previous).take_while(|(a, b)| a == b);

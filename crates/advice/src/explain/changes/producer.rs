@@ -20,7 +20,8 @@ fn filled(template: &str, bytes: Option<u64>) -> Option<String> {
 
 impl Plan {
     pub(super) fn producer_change(&self, question: &Question) -> Option<Change> {
-        let (profile, framework) = (question.profile(), question.framework());
+        let profile = question.profile();
+        let framework = question.framework();
         let limit_bytes = self.values.get(&Target::Producer).copied();
         let request_bytes = limit_bytes.map(|bytes| bytes.saturating_add(OTHER_PARTITIONS_BYTES));
         let request_bytes = request_bytes

@@ -182,7 +182,8 @@ impl Error<'_> {
     }
 
     fn describe(&self, suspect: Suspect) -> Cause {
-        let (profile, record) = (self.question.profile(), self.record);
+        let profile = self.question.profile();
+        let record = self.record;
         let known = |name: Option<&'static str>| name.filter(|_| self.question.client.is_some());
         let name = |template| known(name_in(template)).unwrap_or_default();
         let own_bytes =

@@ -181,7 +181,8 @@ fn max_compressed_bytes(found: &Found, question: &Question) -> Option<u64> {
 }
 
 fn add_sizes(found: &Found, question: &mut Question) {
-    let (size, gate) = (found.size(), found.gate());
+    let size = found.size();
+    let gate = found.gate();
     // A request or a response holds any number of batches.
     let is_shared = found
         .number(Field::BatchBytes)

@@ -240,10 +240,8 @@ impl Found {
 
     /// Identifies the client. The client that sizegate recorded or named takes precedence over hints in the text.
     fn identify(&mut self, text: &[u8], libraries: &[Library], given_topic: &str) {
-        let (client_id, software) = (
-            self.fact(Fact::ClientId).unwrap_or_default(),
-            self.software(),
-        );
+        let client_id = self.fact(Fact::ClientId).unwrap_or_default();
+        let software = self.software();
         let libraries = library_of(client_id, software)
             .or_else(|| Library::from_label(self.text(Field::Library)?))
             .map_or_else(|| libraries.to_vec(), |library| vec![library]);
@@ -412,7 +410,8 @@ fn own_bytes(message: &[u8]) -> usize {
 /// Removes sizegate's messages up to their fields. Their advice names clients and settings, which are no sign of the sender.
 fn without_advice(text: &[u8]) -> Vec<u8> {
     const FIRST_FIELD: &[u8] = b"gate=";
-    let (mut kept, mut rest) = (Vec::new(), text);
+    let mut kept = Vec::new();
+    let mut rest = text;
     while let Some(start) = OWN_START.as_ref().and_then(|regex| regex.find(rest))
         && let Some((before, message)) = rest.split_at_checked(start.start())
     {

@@ -67,7 +67,8 @@ pub fn find_in_tickets<'a>(tickets: impl Iterator<Item = &'a SeenTicket>) -> Vec
     }
     let findings = groups.into_iter().filter_map(|((rule, _), tickets)| {
         let example = tickets.first()?;
-        let (id, position) = (&example.key_id, example.position());
+        let id = &example.key_id;
+        let position = example.position();
         let why = match rule {
             FindingRule::ClaimCheckMissing => format!(
                 "{position} is a ticket, but the configuration has no claim_check. Consumers receive the ticket's JSON \

@@ -40,10 +40,8 @@ pub(super) fn advice(
     side: &str,
     origins: &[&TopicFacts],
 ) -> Option<Fix> {
-    let (own, needed) = (
-        comparison.facts.replication.get(side)?,
-        needed(comparison, origins)?,
-    );
+    let own = comparison.facts.replication.get(side)?;
+    let needed = needed(comparison, origins)?;
     if own.factor < needed.factor {
         let after = format!(
             ": a side topic with fewer replicas than its origin blocks good records while its broker is down. Give each \

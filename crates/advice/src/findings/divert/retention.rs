@@ -66,7 +66,9 @@ pub(super) fn too_short(
     let limit @ MaxRecordAge::AtMost(_) = side.time_limit()? else {
         return None;
     };
-    let (mut values, mut reasons, mut settings) = (Vec::new(), Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut reasons = Vec::new();
+    let mut settings = Vec::new();
     if let Some(origin) = longest(origins).filter(|origin| origin.time_limit() > Some(limit)) {
         for topic in [origin, side] {
             let ms = topic.retention_ms()?;

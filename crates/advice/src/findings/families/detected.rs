@@ -53,7 +53,8 @@ pub(super) fn shortened(
 
 /// Returns the largest record that fits a member and its producer, if the member lacks nothing but the headroom.
 fn record_bytes(comparison: &Comparison<'_>, family: &Family, member: &Member) -> Option<u64> {
-    let (main, topic) = (&*family.main, &*member.topic);
+    let main = &*family.main;
+    let topic = &*member.topic;
     let codec = |name| super::compression_labels(comparison, name).map(|(codec, _)| codec);
     let is_plain = comparison.policy.member_records(main, topic) == MemberRecords::AsStored
         && comparison.decompression_gap(main, topic).is_none()

@@ -71,7 +71,8 @@ fn decompression_too_small(
     member: &Member,
 ) -> Option<Occurrence> {
     const KEY: &str = MAX_DECOMPRESSED_MESSAGE_BYTES;
-    let (main, topic) = (&*family.main, &*member.topic);
+    let main = &*family.main;
+    let topic = &*member.topic;
     let (_, needed) = comparison.decompression_gap(main, topic)?;
     let value = |name: &str| {
         let setting = comparison.topic(name)?.max_decompressed_message_bytes()?;
@@ -195,7 +196,8 @@ fn consequence(
 ) -> String {
     const UNPROTECTED: &str = "If a record fits the main topic but its processing fails, its retry or dead letter is refused. \
                                The record is then redelivered indefinitely and blocks its partition.";
-    let (main, topic) = (&family.main, &member.topic);
+    let main = &family.main;
+    let topic = &member.topic;
     if family.enforces(member) && is_used_up(gap) {
         format!(
             "The limit leaves nothing after the headroom, so sizegate cannot apply it to the main topic. {UNPROTECTED}"
@@ -299,7 +301,8 @@ fn writer_too_small(
     gap: &Gap,
     needed_bytes: Option<u64>,
 ) -> Occurrence {
-    let (main, topic) = (&family.main, &member.topic);
+    let main = &family.main;
+    let topic = &member.topic;
     let is_redeemed = needed_bytes.is_none();
     let (declared, needed) = match needed_bytes {
         None => (

@@ -60,7 +60,8 @@ fn every_limit_on_a_batch_rises_to_the_producers_limit() {
         ] {
             assert!(value(&answer, kind, key) >= producer_bytes, "{answer:?}");
         }
-        let (verdict, producer) = (&answer.verdict, &answer.changes[2]);
+        let verdict = &answer.verdict;
+        let producer = &answer.changes[2];
         assert!(
             verdict.contains("batches of small records") && !verdict.contains(NO_LATER_CHECK),
             "{verdict}"

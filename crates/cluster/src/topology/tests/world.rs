@@ -99,7 +99,8 @@ impl World {
     /// Makes one random change, and returns its description.
     pub(super) fn change(&mut self, random: &mut Random) -> String {
         self.changes += 1;
-        let (index, fresh) = (random.index(2), format!("n{}", self.changes));
+        let index = random.index(2);
+        let fresh = format!("n{}", self.changes);
         let site = &mut self.sites[index];
         let node = random.index(site.hosts.len());
         match random.below(10) {

@@ -82,7 +82,9 @@ impl<const MIN_MS: u64> Scalar for Interval<MIN_MS> {
 
     fn read(text: &str) -> Result<Self, String> {
         // A sum of terms such as `1h30m`, with larger units first.
-        let (mut rest, mut units, mut ms) = (text, TIME_UNITS.iter(), 0_u64);
+        let mut rest = text;
+        let mut units = TIME_UNITS.iter();
+        let mut ms = 0_u64;
         loop {
             let (number, after) = Decimal::split(rest)?;
             rest = after.trim_start_matches(char::is_alphabetic);

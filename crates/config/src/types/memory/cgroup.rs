@@ -20,7 +20,8 @@ pub(super) fn limit_bytes() -> Option<u64> {
 }
 
 fn limit_below(mount: &Path, memberships: &str) -> Option<u64> {
-    let (mut limits, mut has_own) = (Vec::new(), false);
+    let mut limits = Vec::new();
+    let mut has_own = false;
     for line in memberships.lines() {
         let (hard, others) = match line
             .split_once(':')
@@ -132,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_cgroup_with_its_own_limit_takes_the_lowest_of_all_levels() {
-        let (unit, slice) = ("8589934592", "2147483648");
+        let unit = "8589934592";
+        let slice = "2147483648";
         for file in ["a/memory.max", "a/memory.high"] {
             let files = [(file, slice), ("a/b/memory.max", unit)];
             assert_eq!(limit("0::/a/b", &files), Some(2 << 30), "{file}");

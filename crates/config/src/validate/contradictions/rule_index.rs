@@ -49,7 +49,8 @@ impl<'a> RuleIndex<'a> {
             regexes: RegexSet::empty(),
             regex_rules: Vec::new(),
         };
-        let (mut globs, mut regexes) = (GlobSetBuilder::new(), Vec::new());
+        let mut globs = GlobSetBuilder::new();
+        let mut regexes = Vec::new();
         for (i, rule) in rules {
             for pattern in &rule.topics {
                 index.same.entry(kind_and_text(pattern)).or_insert(i);

@@ -15,7 +15,8 @@ fn the_control_plane_inherits_the_tls_settings_that_it_does_not_set() {
     .unwrap();
     let own = config.control_plane();
     assert_eq!(own.bootstrap_servers[0].to_string(), "a:9096");
-    let (own, clients) = (own.tls.unwrap(), config.cluster.tls.unwrap());
+    let own = own.tls.unwrap();
+    let clients = config.cluster.tls.unwrap();
     assert_eq!(own.ca_file, clients.ca_file);
     assert_eq!(own.verify_name.as_deref(), Some("clients"));
     assert_eq!(

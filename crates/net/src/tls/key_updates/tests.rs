@@ -41,7 +41,8 @@ fn client_tls(certs: &Certs) -> ClientTls {
 
 /// Returns the confidentiality limits (records per key) of the TLS 1.3 cipher suites and of the TLS 1.2 cipher suites.
 fn limits(provider: &CryptoProvider) -> (Vec<u64>, Vec<u64>) {
-    let (mut tls13, mut tls12) = (Vec::new(), Vec::new());
+    let mut tls13 = Vec::new();
+    let mut tls12 = Vec::new();
     for suite in &provider.cipher_suites {
         match suite {
             SupportedCipherSuite::Tls13(suite) => tls13.push(suite.common.confidentiality_limit),

@@ -127,7 +127,8 @@ fn a_long_retention_may_grow_only_if_the_topic_can_receive_no_ticket_that_expire
             (30, 31, may_grow),
             (-1, 300, true),
         ] {
-            let (cluster, target) = (cluster(before, None), (ConfigRequestKind::Change, topic));
+            let cluster = cluster(before, None);
+            let target = (ConfigRequestKind::Change, topic);
             let refusal = review(claim_check, Some(&cluster), target, &[retention(after)]);
             assert_eq!(
                 refusal.is_none(),
@@ -179,7 +180,8 @@ fn a_key_that_is_inherited_keeps_its_value_whether_it_is_deleted_or_omitted() {
 
 #[test]
 fn appending_or_subtracting_cleanup_policies_matters_only_if_it_extends_retention() {
-    let (with, without) = (with_cleanup, without_cleanup);
+    let with = with_cleanup;
+    let without = without_cleanup;
     assert_eq!(with("compact").as_deref(), Some("compact,delete"));
     assert_eq!(with("delete, compact").as_deref(), Some("compact,delete"));
     assert_eq!(without("delete").as_deref(), Some(""));

@@ -88,7 +88,8 @@ impl Connection {
     }
 
     fn responds(&mut self, requested_ms: i64, now_ms: i64, throttled_ms: u64) {
-        let (requested, now) = (self.at(requested_ms), self.at(now_ms));
+        let requested = self.at(requested_ms);
+        let now = self.at(now_ms);
         let throttled = Duration::from_millis(throttled_ms);
         self.found
             .extend(self.watch.answered(requested, now, throttled));

@@ -67,7 +67,8 @@ impl<'a> Connection<'a> {
         if behind.is_some() && !begins {
             return self;
         }
-        let (watch, now) = (self.watch, self.now);
+        let watch = self.watch;
+        let now = self.now;
         let key = watch.consumer_partition(self.consumer, "orders", 0);
         let group = watch.groups.group_of(self.consumer);
         let visits = self
@@ -349,7 +350,8 @@ fn a_hundred_thousand_consumers_are_tracked_separately_in_bounded_memory() {
 #[test]
 fn closed_histories_stay_bounded_under_churn_and_retain_a_stuck_consumer() {
     let (mut watch, now) = watch();
-    let (shards, buckets) = (4, 8);
+    let shards = 4;
+    let buckets = 8;
     watch.left = ClosedHistories::with_dimensions(shards, buckets);
     let capacity = ClosedHistories::capacity(shards, buckets);
     let one = |client_id: &str| {

@@ -13,7 +13,8 @@ const TRUSTING: &str = "{main: orders, dead_letter: [parked], trust_tickets: tru
 const TOPICS: [&str; 4] = ["orders", "orders-dlt", "parked", "lone.dlq"];
 
 fn settings(retention_ms: i64, compacts: bool) -> Arc<TopicSettings> {
-    let (deletes, source) = (true, SettingSource::Topic);
+    let deletes = true;
+    let source = SettingSource::Topic;
     Arc::new(TopicSettings {
         retention: Retention {
             retention_ms: Some(Setting::of(retention_ms, source)),

@@ -80,9 +80,11 @@ struct FamilyTrust {
 
 impl FamilyTrust {
     fn compile(declared: &[FamilyConfig]) -> Result<Self, regex::Error> {
-        let (mut exact_mains, mut main_patterns, mut pattern_declarations) =
-            (HashMap::new(), Vec::new(), Vec::new());
-        let (mut exact_members, mut member_patterns) = (HashSet::new(), Vec::new());
+        let mut exact_mains = HashMap::new();
+        let mut main_patterns = Vec::new();
+        let mut pattern_declarations = Vec::new();
+        let mut exact_members = HashSet::new();
+        let mut member_patterns = Vec::new();
         for (at, family) in declared.iter().enumerate() {
             if let TopicPattern::Exact(main) = &family.main {
                 exact_mains.entry(main.clone()).or_insert(at);

@@ -289,7 +289,8 @@ mod tests {
             endpoints.map(|at| (at.host.to_string(), at.port)).collect()
         };
         for host_bytes in 1..20 {
-            let (map, ours) = (Fixed(host_bytes), [("h".repeat(host_bytes), 19093)]);
+            let map = Fixed(host_bytes);
+            let ours = [("h".repeat(host_bytes), 19093)];
             let exact = rewrite_tail(tail, TailKind::ShareFetch, &map).unwrap();
             assert_eq!(addresses(&exact), ours);
             let fitted = rewrite_tail_in_place(tail, TailKind::ShareFetch, &map).unwrap();

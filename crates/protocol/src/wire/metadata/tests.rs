@@ -37,7 +37,8 @@ fn encode(topics: &[MetadataResponseTopic], version: i16) -> Vec<u8> {
 }
 
 fn read(bytes: &[u8], version: i16, chunk_bytes: usize) -> Result<Vec<String>, Malformed> {
-    let (mut reader, mut entries) = (MetadataReader::new(version, bytes.len()), Vec::new());
+    let mut reader = MetadataReader::new(version, bytes.len());
+    let mut entries = Vec::new();
     for chunk in bytes.chunks(chunk_bytes) {
         reader.read(chunk, &mut |entry| entries.push(format!("{entry:?}")))?;
         assert!(reader.partial.len() <= MAX_ITEM_BYTES);

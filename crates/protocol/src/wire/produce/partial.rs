@@ -185,7 +185,8 @@ mod tests {
         for version in [3, 8, 9, 12, 13] {
             for sizes in [[&[70, 300][..], &[61, 200, 500]], [&[100], &[61]]] {
                 let frame = frame(version, sizes);
-                let (mut whole, mut ahead) = (ProduceLayout::default(), ProduceLayout::default());
+                let mut whole = ProduceLayout::default();
+                let mut ahead = ProduceLayout::default();
                 whole.read(&frame, version).unwrap();
                 let last = whole.partitions.last().unwrap().records.clone().unwrap();
                 for received in 0..frame.len() {

@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn a_shape_covers_only_one_partition_and_is_invalidated_by_the_next_parse() {
-        let (one, two) = (frame(9, &[0], b"x"), frame(9, &[0, 1], b"x"));
+        let one = frame(9, &[0], b"x");
+        let two = frame(9, &[0, 1], b"x");
         assert_eq!(kept(&two, 9).read_same_shape(&two), None);
         let mut layout = kept(&one, 9);
         assert_eq!(layout.read_same_shape(&two), None);

@@ -46,7 +46,8 @@ impl RequestStart {
     /// Parses the beginning of a frame. Returns `None` if it is too short or malformed, or has no partition.
     pub fn read(input: &[u8], head: &FrameHead) -> Option<Self> {
         let flexible = head.api_version >= FIRST_FLEXIBLE_VERSION;
-        let (mut layout, r) = (ProduceLayout::default(), &mut Reader::new(input));
+        let mut layout = ProduceLayout::default();
+        let r = &mut Reader::new(input);
         layout.read_start(r, head.api_version).ok()?;
         let topics = r.length(flexible, "topic_data").ok()??;
         let mut left = 0..topics;
@@ -280,7 +281,8 @@ impl Splitter {
         let mut output = Bytes::new();
         if held_bytes <= self.max_held_bytes {
             self.hold(r.take(entry_bytes, "records")?);
-            (self.held_bytes, self.next) = (held_bytes, Field::PartitionTags);
+            self.held_bytes = held_bytes;
+            self.next = Field::PartitionTags;
         } else if self.held.is_empty() {
             let mut w = Writer::part();
             w.raw(&self.header);
@@ -349,7 +351,8 @@ mod tests {
         let start = RequestStart::read(frame, &FrameHead::read(frame).ok()?)?;
         let stream = [frame, b"next"].concat();
         let mut input = BytesMut::from(&stream[..start.records.start]);
-        let (mut splitter, mut output) = (Splitter::new(&start, &mut input, limit), Vec::new());
+        let mut splitter = Splitter::new(&start, &mut input, limit);
+        let mut output = Vec::new();
         for piece in stream[start.records.start..].chunks(piece_bytes) {
             input.extend_from_slice(piece);
             while let Some(bytes) = splitter.next_bytes(&mut input).ok()? {
@@ -364,7 +367,8 @@ mod tests {
 
     /// Lists the topic, index and records of every partition in a series of frames.
     fn partitions(mut frames: &[u8], limit: usize) -> Vec<Partition<'_>> {
-        let (mut layout, mut all) = (ProduceLayout::default(), Vec::new());
+        let mut layout = ProduceLayout::default();
+        let mut all = Vec::new();
         while let Ok(head) = FrameHead::read(frames) {
             let frame = frames.split_off(..head.frame_bytes()).unwrap();
             layout.read(frame, head.api_version).unwrap();

@@ -347,7 +347,8 @@ fn corners() -> Vec<Vec<u8>> {
     let next = sizegate_test_support::inspect::make::encode(&value(random_bytes(7, 300)), 1);
     for len in [10].into_iter().chain(131_044..131_058) {
         let first = zstd(&records(&[value(random_bytes(8, len))]));
-        let (next, empty) = (zstd(&next), zstd(b""));
+        let next = zstd(&next);
+        let empty = zstd(b"");
         for cut in [
             &next[..next.len() - 3],
             &next[..2],
@@ -460,7 +461,9 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
     let mut decoders = Decoders::new();
     let mut scratch = Scratch::new();
     let mut differences = String::new();
-    let (mut accepted, mut refused, mut lenient) = (0, 0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
+    let mut lenient = 0;
     for (index, (batch, kafka)) in corpus.iter().zip(lines).enumerate() {
         let codec = BatchHeader::read(batch).unwrap().codec();
         let ours = ours(batch, &mut decoders);

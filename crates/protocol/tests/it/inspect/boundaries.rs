@@ -270,7 +270,8 @@ fn the_largest_record_is_known_when_only_the_batch_is_over() {
 
 /// Returns every gate whose limit the batch exceeds, with the measured size.
 fn all_overs(batch: &[u8], limits: &ContentLimits) -> Vec<(Gate, Size)> {
-    let (header, mut scratch) = (BatchHeader::read(batch).unwrap(), Scratch::new());
+    let header = BatchHeader::read(batch).unwrap();
+    let mut scratch = Scratch::new();
     let effort = InspectOptions::VERDICT.with_all_gates();
     inspect(&header, batch, limits, effort, &mut scratch);
     let overs = scratch.violations().iter();

@@ -239,7 +239,8 @@ fn collecting_sizes_does_not_prolong_a_decode() {
 /// Decompresses a batch into memory.
 fn decompressed(batch: &[u8]) -> Option<Vec<u8>> {
     let header = BatchHeader::read(batch).unwrap();
-    let (compressed, mut records) = (CompressedRecords::of(&header, batch)?, Vec::new());
+    let compressed = CompressedRecords::of(&header, batch)?;
+    let mut records = Vec::new();
     compressed
         .decompress(&mut records, Scratch::new().decoders())
         .then_some(records)

@@ -40,10 +40,15 @@ impl FallbackWriter {
             return;
         };
         let kept = pauses.keep(records.len().saturating_mul(COPY_BYTES));
-        let (writer, topic, started) = (Arc::clone(self), Arc::clone(topic), Instant::now());
+        let writer = Arc::clone(self);
+        let topic = Arc::clone(topic);
+        let started = Instant::now();
         let producer = self.producer.for_current_cluster();
         self.background.spawn(self.protecting.track_future(async move {
-            let (_kept, name, count, first_error) = (kept, &*topic.name, records.len(), Once::new());
+            let _kept = kept;
+            let name = &*topic.name;
+            let count = records.len();
+            let first_error = Once::new();
             let log = |error: String| first_error.call_once(|| {
                 tracing::error!(
                     target: "sizegate::redeem",
@@ -54,7 +59,8 @@ impl FallbackWriter {
                      values, and they cannot be copied to the fallback topic yet: {error}"
                 );
             });
-            let (counts, class) = (topic.counts(), FailureClass::Transient);
+            let counts = topic.counts();
+            let class = FailureClass::Transient;
             let is_abandoned = || started.elapsed() >= COPY_TIMEOUT;
             let writes = records.iter().map(|(_, record)| retry(&producer, record, counts, class, log, is_abandoned));
             if join_all(writes).await.contains(&false) {

@@ -85,7 +85,9 @@ mod tests {
     /// Checks a client's progress every 100 ms, and returns whether the client counts as reading in bursts. `reads` lists
     /// the checks at which the client has accepted more bytes.
     fn has_bursts(reads: &[u32]) -> bool {
-        let (mut progress, start, mut bytes) = (Reading::default(), Instant::now(), 0);
+        let mut progress = Reading::default();
+        let start = Instant::now();
+        let mut bytes = 0;
         for check in 0..100 {
             bytes += u64::from(reads.contains(&check));
             progress.stalled_since(true, bytes, start + Duration::from_millis(100) * check);

@@ -51,7 +51,8 @@ fn adopt_broker(link: &mut Link) {
     if link.ctx.node_id.is_none()
         && let Some(node_id) = link.upstream.node_id(&link.ctx.shared)
     {
-        (link.ctx.node_id, link.ctx.topics) = (Some(node_id), TopicCache::new(Some(node_id)));
+        link.ctx.node_id = Some(node_id);
+        link.ctx.topics = TopicCache::new(Some(node_id));
         link.handlers.produce = ProduceHandler::new(&link.ctx);
     }
 }

@@ -23,7 +23,8 @@ impl Requests {
         head: FrameHead,
         link: &mut Link,
     ) -> Result<bool, Close> {
-        let (frame_bytes, arrived_bytes) = (head.frame_bytes(), self.input.bytes.len());
+        let frame_bytes = head.frame_bytes();
+        let arrived_bytes = self.input.bytes.len();
         let remaining_bytes = frame_bytes.saturating_sub(arrived_bytes);
         let early = match self.state.early_verdict() {
             early @ EarlyVerdict::Impossible => early,
@@ -33,7 +34,8 @@ impl Requests {
                 EarlyVerdict::Impossible
             }
             early => {
-                let (prefix, started) = (&self.input.bytes, self.input.started);
+                let prefix = &self.input.bytes;
+                let started = self.input.started;
                 match (link.handlers.produce).early_verdict(prefix, &head, started, &mut link.ctx) {
                     None => early,
                     Some(HeaderVerdict::NeedsBytes(bytes)) => EarlyVerdict::NeedsBytes(bytes),
@@ -100,7 +102,8 @@ impl Requests {
         early: EarlyVerdict,
         link: &mut Link,
     ) -> bool {
-        let (frame_bytes, shared) = (head.frame_bytes(), &link.ctx.shared);
+        let frame_bytes = head.frame_bytes();
+        let shared = &link.ctx.shared;
         let started = self.input.started;
         // Unidentified brokers have one share between them.
         let broker = (shared.cluster.node_count() > 1).then(|| link.node_id().unwrap_or(-1));
@@ -110,7 +113,8 @@ impl Requests {
         } else {
             Purpose::Large(broker)
         };
-        let (input, produce) = (&self.input.bytes, &mut link.handlers.produce);
+        let input = &self.input.bytes;
+        let produce = &mut link.handlers.produce;
         let start = (handler == Handler::Produce).then(|| RequestStart::read(input, &head));
         let start = start.flatten();
         if let Some(start) = &start {

@@ -110,7 +110,8 @@ impl Input {
         state: &State,
         is_memory_low: bool,
     ) -> Poll<Result<usize, Close>> {
-        let (bytes, reserved_bytes) = (&self.bytes, state.reserved_bytes());
+        let bytes = &self.bytes;
+        let reserved_bytes = state.reserved_bytes();
         self.was_peek = self.should_peek && bytes.is_empty() && matches!(state, State::Head { .. });
         let max_bytes = match reserved_bytes {
             // Stop at the end of a large frame: the next one would need as much room again, or could be spliced.

@@ -54,7 +54,8 @@ impl Screening {
 
 /// Waits for what a new replica has yet to learn: the ACLs, and the declared families, whose members inherit their rules.
 fn first_wait(link: &Link) -> Option<State> {
-    let (shared, address) = (&link.ctx.shared, link.ctx.client.address.ip());
+    let shared = &link.ctx.shared;
+    let address = link.ctx.client.address.ip();
     let acls = shared
         .cluster
         .first_host_denials(address, link.upstream.is_open());
@@ -71,7 +72,8 @@ fn first_wait(link: &Link) -> Option<State> {
 }
 
 fn check(link: &Link) -> Result<(), Close> {
-    let (shared, sasl) = (&link.ctx.shared, &link.handlers.sasl);
+    let shared = &link.ctx.shared;
+    let sasl = &link.handlers.sasl;
     if shared.needs_client_logins.load(Relaxed) && !sasl.is_required() {
         return Err(Close::SharedCertificate);
     }

@@ -36,7 +36,8 @@ impl Requests {
     /// and `None` if the request takes the usual route.
     #[cold]
     pub(super) fn start_too_large(&mut self, head: FrameHead, link: &mut Link) -> Option<bool> {
-        let (frame_bytes, input) = (head.frame_bytes(), &self.input.bytes);
+        let frame_bytes = head.frame_bytes();
+        let input = &self.input.bytes;
         if self.input.splitting.is_some() || matches!(self.state, State::Buffering(_)) {
             return None;
         }
@@ -77,7 +78,8 @@ impl Requests {
         }
         self.input.bytes.clear();
         self.input.is_traced = false;
-        (self.input.is_exhausted, self.state) = (false, State::default());
+        self.input.is_exhausted = false;
+        self.state = State::default();
         Some(true)
     }
 

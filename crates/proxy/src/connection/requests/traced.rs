@@ -30,7 +30,8 @@ impl Requests {
         }
         let sent_bytes = link.to_client.total_bytes();
         let trace = (link.out.trace).get_or_insert_with(|| Box::new(Trace::new(sent_bytes)));
-        let (input, now) = (&self.input.bytes, link.ctx.now);
+        let input = &self.input.bytes;
+        let now = link.ctx.now;
         match self.framing.next(input, link.ctx.shared.frame_bytes) {
             Ok(Some(FrameStart::Request(head))) if self.framing != Framing::Token => {
                 trace.begin(head, input, now);
@@ -62,7 +63,8 @@ impl Requests {
         {
             return;
         }
-        let (mut input, mut is_listed) = (&self.input.bytes[..], self.input.is_traced);
+        let mut input = &self.input.bytes[..];
+        let mut is_listed = self.input.is_traced;
         while let Ok(head) = FrameHead::read(input) {
             if !std::mem::take(&mut is_listed) {
                 trace.begin(head, input, link.ctx.now);

@@ -106,7 +106,9 @@ fn split(job: &Job, partition: &ChosenPartition) -> Option<Split> {
         return None;
     };
     let values = job.shared.claims.as_ref()?.handle().values();
-    let (mut records, mut withheld, mut spans) = (Vec::new(), Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut withheld = Vec::new();
+    let mut spans = Vec::new();
     let mut tickets = partition.tickets.as_slice();
     for (at, batch) in opened.batches.iter().enumerate() {
         let ScannedBatch::Open(batch) = batch else {
@@ -172,7 +174,8 @@ fn plan(
     chosen: &[ChosenTicket],
     requested: &Requested,
 ) -> (Vec<(u32, Delivery)>, Vec<RecordAt>) {
-    let (mut deliveries, mut unresolved) = (Vec::new(), Vec::new());
+    let mut deliveries = Vec::new();
+    let mut unresolved = Vec::new();
     let mut tickets = batch.tickets.iter().peekable();
     let mut chosen = chosen.iter().peekable();
     for (record, parts) in batch.batch.parts() {

@@ -68,7 +68,8 @@ impl ReadAhead {
     /// Divides the allowance among the partitions of a response.
     pub(super) fn plan(&mut self, candidates: &mut [CandidatePartition], now: Instant) {
         self.advance(now);
-        let (bytes, count) = (self.allowed_bytes(), candidates.len());
+        let bytes = self.allowed_bytes();
+        let count = candidates.len();
         for candidate in candidates {
             let Requested::From(position) = candidate.requested else {
                 continue;
@@ -172,10 +173,12 @@ impl ReadAhead {
         let since = *self.since.get_or_insert(now);
         let age = now.saturating_duration_since(since);
         if age >= INTERVAL.saturating_mul(2) {
-            (self.received_bytes, self.since) = ([0, 0], Some(now));
+            self.received_bytes = [0, 0];
+            self.since = Some(now);
         } else if age >= INTERVAL {
             let [current, _] = self.received_bytes;
-            (self.received_bytes, self.since) = ([0, current], since.checked_add(INTERVAL));
+            self.received_bytes = [0, current];
+            self.since = since.checked_add(INTERVAL);
         }
         let count = self.started.len();
         self.started

@@ -264,7 +264,8 @@ fn replacement(job: &Job, partition: &ChosenPartition, library: Option<Library>)
         };
     };
     // `passed` is the last batch that has no record left.
-    let (mut records, mut passed) = (Vec::new(), None);
+    let mut records = Vec::new();
+    let mut passed = None;
     for (at, batch) in partition.opened.batches.iter().enumerate() {
         let kept = cut.kept(at);
         if kept == 0 {

@@ -30,8 +30,10 @@ pub(super) fn candidates(
     request: &TrackedFetch,
     ctx: &mut Context,
 ) -> (Vec<CandidatePartition>, Vec<usize>) {
-    let (shared, topics) = (&*ctx.shared, &mut ctx.topics);
-    let (mut found, mut ordinary) = (Vec::new(), Vec::new());
+    let shared = &*ctx.shared;
+    let topics = &mut ctx.topics;
+    let mut found = Vec::new();
+    let mut ordinary = Vec::new();
     let Some(claims) = &shared.claims else {
         return (found, ordinary);
     };

@@ -212,7 +212,8 @@ fn choose_records(
 
 /// Selects the tickets of a share consumer's partition. A ticket that is blocked does not hold back later ones.
 fn choose_acquired(opened: &OpenedPartition, capacity: &mut Capacity<'_>) -> Vec<ChosenTicket> {
-    let (mut chosen, mut blocked) = (Vec::new(), 0usize);
+    let mut chosen = Vec::new();
+    let mut blocked = 0usize;
     for (batch_index, batch) in opened.batches.iter().enumerate() {
         let ScannedBatch::Open(batch) = batch else {
             continue;
@@ -285,7 +286,8 @@ fn choose_record(
     };
     let id = |wanted| opened.id_of(batch, parts, wanted);
     let values = capacity.claims.handle().values();
-    let (mut known_loss, mut old_loss) = (None, None);
+    let mut known_loss = None;
+    let mut old_loss = None;
     let value_bytes = match status {
         Some(TicketStatus::Unverifiable(failure)) => {
             return Choice::Blocked(ticket(id(None), TicketState::Unverifiable(failure.clone())));

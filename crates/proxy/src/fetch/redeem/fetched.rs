@@ -60,10 +60,8 @@ pub(crate) fn redeem_fetched(
         max_delay: Duration::MAX,
         rules: ctx.topics.rules(),
     };
-    let (may_skip, library) = (
-        waiting::may_skip(&ctx.client, &layout),
-        ctx.client.library(),
-    );
+    let may_skip = waiting::may_skip(&ctx.client, &layout);
+    let library = ctx.client.library();
     Ok(Rewrite::Pending(Box::pin(async move {
         let shared = Arc::clone(&job.shared);
         let chosen = run::resolve_tickets(&mut job, |chosen| {

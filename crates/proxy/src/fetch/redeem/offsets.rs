@@ -82,7 +82,8 @@ impl AcquiredOffsets {
 
     /// Splits the offsets into those outside and those inside `spans`, which are inclusive and ascending.
     pub(super) fn split(&self, spans: &[(i64, i64)]) -> (Self, Self) {
-        let (mut outside, mut inside) = (Vec::new(), Vec::new());
+        let mut outside = Vec::new();
+        let mut inside = Vec::new();
         for range in self.0.iter() {
             let part = |first_offset, last_offset| AcquiredRange {
                 first_offset,

@@ -158,7 +158,8 @@ fn offset_of(batch: &OpenBatch, parts: &RecordParts) -> i64 {
 /// Opens the batches that may contain tickets. A partition ends before a batch for which there is no memory or time.
 /// Only the first batch that needs memory waits for it, and so do urgent batches. No wait holds any memory.
 pub(super) async fn open(job: &mut Job, deadlines: &Deadlines) -> Vec<OpenedPartition> {
-    let (mut reserved, mut awaited) = (None, None::<Shortage>);
+    let mut reserved = None;
+    let mut awaited = None::<Shortage>;
     loop {
         let (opened, shortage) = open_once(job, deadlines, reserved).await;
         // Each further wait is for more of the urgent batches.
@@ -193,8 +194,10 @@ type Scan = (Vec<OpenedPartition>, Option<Shortage>);
 
 async fn open_once(job: &mut Job, deadlines: &Deadlines, mut reserved: Option<Reserved>) -> Scan {
     let is_urgent = (job.candidates.iter()).any(|it| it.requested.may_be_last_delivery(i64::MIN));
-    let (stop_at, bytes) = (deadlines.all_values, work_bytes(&job.candidates));
-    let (shared, candidates) = (Arc::clone(&job.shared), job.candidates.clone());
+    let stop_at = deadlines.all_values;
+    let bytes = work_bytes(&job.candidates);
+    let shared = Arc::clone(&job.shared);
+    let candidates = job.candidates.clone();
     let opening = job.cpu.run(Role::Consumer, bytes, move |scratch| {
         let mut searched = candidates.clone();
         let scan = open_all(
@@ -272,7 +275,8 @@ impl Opener<'_> {
         let max_bytes = u64::try_from(candidate.max_bytes)
             .unwrap_or(0)
             .min(MAX_RESPONSE_BYTES);
-        let (mut tickets, mut record_bytes) = (0usize, 0u64);
+        let mut tickets = 0usize;
+        let mut record_bytes = 0u64;
         for stored in &mut candidate.batches {
             let bytes = record_bytes.saturating_add(opened.value_bytes);
             let is_full = tickets >= MAX_TICKETS || (tickets > 0 && bytes > max_bytes);
@@ -339,7 +343,8 @@ impl Opener<'_> {
         stored: &CandidateBatch,
         opened: &OpenedPartition,
     ) -> Option<TicketBatch> {
-        let (mut requested, mut requested_bytes) = (Vec::new(), 0u64);
+        let mut requested = Vec::new();
+        let mut requested_bytes = 0u64;
         for (record, parts) in batch.parts() {
             let offset = offset_of(&batch, &parts);
             if opened.requested.contains(offset) {
@@ -347,7 +352,8 @@ impl Opener<'_> {
                 requested_bytes.increase_by(parts.sizes.record_bytes);
             }
         }
-        let (first, last) = (requested.first()?.0, requested.last()?.0);
+        let first = requested.first()?.0;
+        let last = requested.last()?.0;
         let offset_at = |record: u32| {
             let position = requested.binary_search_by_key(&record, |(record, _)| *record);
             Some(requested.get(position.ok()?)?.1)

@@ -99,8 +99,8 @@ impl TrackedShareFetch {
         }
         let (job, redeemed) = self.job(&frame, &response, ctx);
         Ok(Rewrite::Pending(Box::pin(async move {
-            let (has_records, response_bytes) =
-                (!job.with_records.is_empty(), job.response_bytes());
+            let has_records = !job.with_records.is_empty();
+            let response_bytes = job.response_bytes();
             let splits = redeem_acquired(job).await?;
             let acquired = response
                 .partitions
@@ -232,7 +232,8 @@ impl TrackedShareFetch {
         splits: Vec<Split>,
     ) -> (BTreeMap<SharePartition, ShareEntry>, u64) {
         let mut backlog = self.backlog.lock();
-        let (mut changed, mut value_bytes) = (BTreeMap::new(), 0u64);
+        let mut changed = BTreeMap::new();
+        let mut value_bytes = 0u64;
         for split in splits {
             let Some(records) = redeemed.remove(&split.entry) else {
                 continue;

@@ -326,7 +326,8 @@ impl ShareSession {
         if ids.is_empty() || Arc::strong_count(&self.lookup) > 1 {
             return;
         }
-        let (cluster, running) = (shared.cluster.clone(), Arc::clone(&self.lookup));
+        let cluster = shared.cluster.clone();
+        let running = Arc::clone(&self.lookup);
         crate::task::spawn(async move {
             let names = ids
                 .into_iter()

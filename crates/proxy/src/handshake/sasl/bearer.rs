@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn the_subject_is_read_from_the_last_bearer_token_in_a_message() {
-        let (ann, bob) = (jwt(r#"{"exp":1,"sub":"ann"}"#), jwt(r#"{"sub":"bob"}"#));
+        let ann = jwt(r#"{"exp":1,"sub":"ann"}"#);
+        let bob = jwt(r#"{"sub":"bob"}"#);
         for (message, expected) in [
             (format!("n,,|auth=Bearer {ann}||"), Some("ann")),
             (format!("n,a=bob,|x=y|auth=bearer  {ann}||"), Some("ann")),

@@ -131,8 +131,10 @@ impl Drop for HostBoundLogin {
             Progress::Started => "the connection ended after the handshake".to_owned(),
             Progress::Refused(code) => format!("the broker returned {} ({code})", error_name(code)),
         };
-        let (client, client_id) = (self.client, self.client_id.as_str());
-        let (mechanism, explanation) = (self.mechanism.name(), self.mechanism.explanation());
+        let client = self.client;
+        let client_id = self.client_id.as_str();
+        let mechanism = self.mechanism.name();
+        let explanation = self.mechanism.explanation();
         let write = || {
             tracing::warn!(
                 %client,

@@ -24,7 +24,8 @@ impl Growth {
     /// Lets a response grow towards `max_bytes`, as far as that needs no waiting.
     pub(crate) fn take(budget: &Arc<Budget>, max_bytes: i32) -> Self {
         let wanted_bytes = usize::try_from(max_bytes.saturating_sub(BASIC_BYTES)).unwrap_or(0);
-        let (share, mut bytes) = (budget.half(Party::Responses), 0);
+        let share = budget.half(Party::Responses);
+        let mut bytes = 0;
         if wanted_bytes > 0 {
             let room_bytes = budget
                 .large

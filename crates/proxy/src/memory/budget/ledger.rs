@@ -196,7 +196,8 @@ impl Accounts {
     /// Admits the waiters that can be admitted, and returns their wakers.
     fn admit_waiters(&mut self, capacity_bytes: usize) -> Vec<Waker> {
         self.shortages.clear();
-        let (mut waiters, mut wakers) = (std::mem::take(&mut self.waiters), Vec::new());
+        let mut waiters = std::mem::take(&mut self.waiters);
+        let mut wakers = Vec::new();
         waiters.retain(|_, (need, waker)| {
             let shortage = self.shortage(*need, capacity_bytes);
             match shortage {

@@ -118,7 +118,8 @@ impl SocketCharge {
 
     /// Records the bytes that the connection's sockets hold now, and evicts connections if the total exceeds the limit.
     pub(crate) fn update(&mut self, bytes: usize, blocker: Blocker) {
-        let (budget, old_key) = (&self.budget, self.key);
+        let budget = &self.budget;
+        let old_key = self.key;
         let key = (blocker, old_key.1);
         let max_bytes = budget.total_bytes().saturating_sub(budget.held_bytes());
         budget.update_sockets(|sockets| {

@@ -210,7 +210,8 @@ fn sockets_that_share_the_memory_of_a_claim_check_take_at_most_a_quarter_of_the_
 
 #[test]
 fn above_the_limit_the_clients_that_have_not_read_for_longest_are_evicted_first() {
-    let (budget, start) = (budget(), Instant::now());
+    let budget = budget();
+    let start = Instant::now();
     let blockers = [
         Blocker::Client(start),
         Blocker::Client(start + Duration::from_secs(1)),

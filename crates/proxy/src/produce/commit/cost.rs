@@ -127,7 +127,8 @@ fn lost_behind(index: u32, records: u32, enforcement: Enforcement) -> u64 {
 
 /// Returns the note on how to keep the records that fail with a batch, unless the refusal says why the rule's action did not.
 fn protection(measured: &Measured, error_code: i16, client: &ClientInfo) -> Option<RefusalNote> {
-    let (topic, policy) = (&measured.topic, &measured.topic.policy);
+    let topic = &measured.topic;
+    let policy = &measured.topic.policy;
     // `error_code: auto` answers a Java client in this way only if splitting the batch cannot help.
     if (policy.error_code, error_code) == (ErrorCode::Auto, INVALID_RECORD)
         && client.library() == Some(Library::Java)

@@ -87,7 +87,8 @@ fn learned_limits(
     applied: Learned,
 ) -> impl Iterator<Item = LearnedBatchLimit> {
     let cached = topic.learned();
-    let (own, family) = (applied.own.or(cached.own), applied.family.or(cached.family));
+    let own = applied.own.or(cached.own);
+    let family = applied.family.or(cached.family);
     [own, own.and_then(|own| topic.limit_behind(own)), family]
         .into_iter()
         .flatten()

@@ -85,10 +85,8 @@ impl Evaluator {
             error_code,
             client,
         );
-        let (id, subject) = (
-            self.shared.next_refusal_id(),
-            subject(measured, batch, learned),
-        );
+        let id = self.shared.next_refusal_id();
+        let subject = subject(measured, batch, learned);
         let refusal = (self.message(id, Enforcement::Refused, violation, subject))
             .notes(self.batch_notes(measured))
             .notes(obstacle.map(|reason| reason.note()))
@@ -113,7 +111,8 @@ impl Evaluator {
         batch: ReceivedBatch<'_>,
         learned: Learned,
     ) {
-        let (topic, client) = (&measured.topic, batch.client);
+        let topic = &measured.topic;
+        let client = batch.client;
         let metrics = topic.refusal_metrics(&self.shared);
         metrics.observed.inc();
         senders::note_largest(&metrics, measured, client);
@@ -150,10 +149,8 @@ impl Evaluator {
                 }
                 _ => Vec::new(),
             };
-            let (id, subject) = (
-                self.shared.next_refusal_id(),
-                subject(measured, batch, learned),
-            );
+            let id = self.shared.next_refusal_id();
+            let subject = subject(measured, batch, learned);
             let refusal = (self.message(id, enforcement, violation, subject))
                 .notes(self.batch_notes(measured))
                 .notes(note.clone().filter(|_| !is_additional))
@@ -348,7 +345,8 @@ fn error_code_of(
     client: &ClientInfo,
 ) -> i16 {
     let is_loop = is_loop || is_noticed_too_late(measured, violation, client);
-    let (setting, gate) = (measured.topic.policy.error_code, violation.limit.gate);
+    let setting = measured.topic.policy.error_code;
+    let gate = violation.limit.gate;
     sizegate_policy::error_code(setting, gate, violation.unreadable.is_some(), is_loop)
 }
 

@@ -227,7 +227,8 @@ impl Case {
     /// Checks that every sentence is one of the twin's or replaces its remedy, and that only advice and details are missing.
     fn check_sentences(&mut self, twin: &str) -> Outcome {
         let text = self.refused.record.text.clone();
-        let (own, mut all) = (sentences(&text), sentences(twin));
+        let own = sentences(&text);
+        let mut all = sentences(twin);
         let is_advice_missing = !all.is_subset(&own);
         let replacement = "For the remedy, run sizegate explain --error with this message. ";
         all.extend(is_advice_missing.then(|| replacement.to_owned()));
@@ -291,7 +292,8 @@ impl Case {
     fn check_raise(&mut self) -> Outcome {
         static KEY: LazyLock<Regex> =
             LazyLock::new(|| Regex::new("administrator to raise ([a-z_]+)").unwrap());
-        let (mut world, record) = (self.world.clone(), &self.refused.record);
+        let mut world = self.world.clone();
+        let record = &self.refused.record;
         let Names { topic, member, .. } = world.names.clone();
         if let Some(groups) = KEY.captures(&record.text) {
             let is_global = self.says("the configuration's limits");
@@ -395,7 +397,8 @@ impl Case {
         {
             return Ok(());
         }
-        let (mut world, changes) = (self.world.clone(), self.world.explain(&diagnosis).changes);
+        let mut world = self.world.clone();
+        let changes = self.world.explain(&diagnosis).changes;
         let steps = Vec::from_iter(changes.iter().map(|change| &*change.paste)).join("\n");
         for change in &changes {
             apply(&mut world, change).map_err(|problem| format!("{problem}\n{steps}"))?;
@@ -425,7 +428,8 @@ fn codec_in(text: &str) -> Option<Codec> {
 /// Makes one of `explain`'s changes, as a user would. Fails if sizegate refuses it.
 fn apply(world: &mut World, change: &Change) -> Outcome {
     static NUMBER: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[0-9][0-9,]*").unwrap());
-    let (paste, name) = (&*change.paste, change.name.clone().unwrap_or_default());
+    let paste = &*change.paste;
+    let name = change.name.clone().unwrap_or_default();
     // A client whose settings are not known gets its instruction in words.
     let number = || -> Result<u64, String> {
         let last = |text| NUMBER.find_iter(text).last();

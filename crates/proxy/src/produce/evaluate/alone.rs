@@ -23,7 +23,8 @@ pub(super) fn check_family_limit(
     measured: &Measured,
     learned: Learned,
 ) -> ControlFlow<Stop> {
-    let (policy, header) = (&batch.topic.policy, &measured.header);
+    let policy = &batch.topic.policy;
+    let header = &measured.header;
     if learned.fits_alone(policy, header.wire_bytes()) {
         return Continue(());
     }

@@ -65,7 +65,8 @@ impl<'a> BatchEvaluator<'a> {
     /// Applies the limits with which `batch` is rewritten. Every decode is deferred to the caller, which has decoders of its own.
     pub(super) fn in_place_of(mut self, batch: &ToRewrite) -> Self {
         self.learned = Some((Arc::clone(&batch.topic), batch.learned));
-        (self.has_threshold, self.inspector.decode_left) = (false, 0);
+        self.has_threshold = false;
+        self.inspector.decode_left = 0;
         self
     }
 
@@ -120,7 +121,8 @@ impl<'a> BatchEvaluator<'a> {
         let Some(header) = header_if_checked_for_size(self.layout, batch.bytes) else {
             return leave_to_broker(self.layout, batch.bytes);
         };
-        let (topic, known) = (batch.topic, self.learned(batch.topic));
+        let topic = batch.topic;
+        let known = self.learned(batch.topic);
         // The broker checks that a transaction has begun before it checks sizes, and only the broker knows that.
         let learned = known.leaving_own_to_broker(self.by_rules_only || header.is_transactional());
         // The usual case. Build the result in place, because `Measured` has hundreds of bytes.

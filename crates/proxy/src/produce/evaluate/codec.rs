@@ -44,7 +44,8 @@ pub(super) fn check_codec(
     let Some(rule) = &batch.topic.policy.codecs else {
         return Continue(());
     };
-    let (key, bytes) = (batch.key(Pass::Codec), batch.bytes);
+    let key = batch.key(Pass::Codec);
+    let bytes = batch.bytes;
     let is_small = |size| matches!(size, Some(Size::Exact(bytes)) if bytes <= rule.above_bytes);
     if rule.allows(measured.facts.codec) || is_small(measured.facts.uncompressed) {
         return Continue(());

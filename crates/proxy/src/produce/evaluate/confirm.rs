@@ -105,7 +105,8 @@ impl Evaluator {
     /// batch.
     fn check_violations(&mut self, progress: &Progress) -> (Vec<ToConfirm>, Vec<usize>) {
         let mut topics: BTreeMap<Arc<str>, ToConfirm> = BTreeMap::new();
-        let (mut needs_confirmation, mut inapplicable) = (false, Vec::new());
+        let mut needs_confirmation = false;
+        let mut inapplicable = Vec::new();
         let is_by_id = self.layout.version >= FIRST_TOPIC_ID_VERSION;
         let mut evaluated = std::mem::take(&mut self.evaluated);
         for (index, evaluated) in evaluated.iter_mut().enumerate() {

@@ -63,7 +63,8 @@ impl Evaluator {
         let mut attempts = std::mem::take(&mut self.attempts);
         let candidate = |evaluated: &Evaluated| {
             let (measured, violation) = evaluated.outcome.violation()?;
-            let (topic, partition_entry) = (&measured.topic, evaluated.partition_entry);
+            let topic = &measured.topic;
+            let partition_entry = evaluated.partition_entry;
             let kind = RewriteKind::of(&topic.policy, violation).or_else(|| {
                 // Observe mode only estimates an offload, unless the retention may prevent it.
                 let is_in_doubt = topic.policy.would_offload(violation) && self.may_outlive(topic);
@@ -116,7 +117,8 @@ impl Evaluator {
 
     /// Returns whether the cached settings show that a topic or one of its members outlives the objects.
     fn may_outlive(&self, topic: &TopicHandle) -> bool {
-        let (policy, cluster) = (self.shared.policy.load(), &self.shared.cluster);
+        let policy = self.shared.policy.load();
+        let cluster = &self.shared.cluster;
         let placement = (topic.policy.offload.as_ref()).map(|it| {
             policy.placement_under(it, &topic.name, false, |name| cluster.settings(name))
         });
@@ -152,8 +154,10 @@ pub(crate) fn judge(
     scratch: &mut Scratch,
 ) -> Outcome {
     // The client's request was valid for its batch, and so is this one.
-    let (mut layout, mut progress) = (ProduceLayout::default(), Progress::default());
-    (layout.version, layout.is_transactional) = (FIRST_FLEXIBLE_VERSION, true);
+    let mut layout = ProduceLayout::default();
+    let mut progress = Progress::default();
+    layout.version = FIRST_FLEXIBLE_VERSION;
+    layout.is_transactional = true;
     let part = Batch::new(records, &batch.topic, 0, 0..records.len());
     loop {
         let mut batches =

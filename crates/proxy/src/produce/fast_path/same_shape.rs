@@ -33,7 +33,8 @@ impl Evaluator {
         let max_request_bytes = self.shared.cluster.min_frame_limit();
         let max_request_bytes = max_request_bytes.min(self.shared.frame_bytes.into());
         let may_linger = may_linger(client);
-        let (mut count, mut bytes) = (0u32, 0usize);
+        let mut count = 0u32;
+        let mut bytes = 0usize;
         while let Some(request) = next
             && let request_bytes = request.head.request_bytes.into()
             && request_bytes <= max_request_bytes

@@ -133,7 +133,8 @@ impl ProduceHandler {
             return Some(reply.finish());
         };
         request.into_iter().for_each(|piece| out.send(piece));
-        let (head, reply) = (reply.head, Some(reply));
+        let head = reply.head;
+        let reply = Some(reply);
         out.expect(&head, ctx.now, Some(ForwardedProduce { sent, reply }));
         None
     }

@@ -91,7 +91,8 @@ impl Explainer<'_> {
 
     /// Stores the broker's refusal of a forwarded batch for the API. `message` is the error text that the client got.
     fn report_broker_refusal(&self, sent: &SentBatch, error_code: i16, message: Option<&String>) {
-        let (shared, client) = (self.shared, self.client);
+        let shared = self.shared;
+        let client = self.client;
         let limit = sent.topic.own_limit();
         let refusal = BrokerRefusal {
             id: shared.next_refusal_id(),
@@ -174,7 +175,8 @@ impl Explainer<'_> {
             .add(Field::Records, records)
             .add_number(Field::LimitBytes, limit_bytes)
             .add_notes(notes.into_iter().flatten());
-        let (batch, bytes) = (describe_batch(*records), grouped(*wire_bytes));
+        let batch = describe_batch(*records);
+        let bytes = grouped(*wire_bytes);
         let measured = match (sent.is_old_format, sent.codec) {
             (false, _) => format!("{batch} is {bytes} bytes on the wire"),
             (true, Some(Codec::None)) => {

@@ -51,7 +51,8 @@ impl MergedResponse {
     }
 
     pub(crate) fn add(&mut self, part: ProduceResponse) {
-        let (response, is_full) = (&mut self.response, self.bytes > MAX_DETAILED_BYTES);
+        let response = &mut self.response;
+        let is_full = self.bytes > MAX_DETAILED_BYTES;
         response.throttle_time_ms = response.throttle_time_ms.max(part.throttle_time_ms);
         if response.tags.len() <= MAX_DETAILED_BYTES
             && let Ok(tags) = merge_endpoint_tags(&response.tags, &part.tags)
@@ -62,7 +63,8 @@ impl MergedResponse {
             let position = self.position(topic.key, topic.tags);
             for mut result in topic.partitions {
                 if is_full {
-                    (result.error_message, result.record_errors) = (None, Vec::new());
+                    result.error_message = None;
+                    result.record_errors = Vec::new();
                 }
                 self.insert(position, result);
             }
@@ -81,7 +83,8 @@ impl MergedResponse {
         let topics = &mut self.response.topics;
         *self.topics.entry(key).or_insert_with_key(|key| {
             self.bytes.increase_by(key.len());
-            let (key, partitions) = (key.clone(), Vec::new());
+            let key = key.clone();
+            let partitions = Vec::new();
             topics.push(TopicResult {
                 key,
                 partitions,

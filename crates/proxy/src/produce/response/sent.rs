@@ -256,7 +256,8 @@ impl Drop for StoredTally {
         let Some((topic, codec)) = &self.key else {
             return;
         };
-        let (metrics, sizes) = (&topic.metrics, &self.wire_bytes);
+        let metrics = &topic.metrics;
+        let sizes = &self.wire_bytes;
         metrics.unmeasured(self.unmeasured);
         match sizes.count() {
             1 => metrics.batch(*codec, sizes.sum_bytes(), self.records),

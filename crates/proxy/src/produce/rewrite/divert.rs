@@ -97,12 +97,14 @@ async fn reserve_and_split(
     turn: &Turn,
     batch: &Arc<ToRewrite>,
 ) -> Result<Plan, Obstacle> {
-    let (shared, facts) = (&rewriter.shared, &batch.measured.facts);
+    let shared = &rewriter.shared;
+    let facts = &batch.measured.facts;
     let to = match turn.diverter.failures.get(&batch.topic.policy.side_topic) {
         Some(error) => Err(error.clone()),
         None => destination(rewriter, &turn.settings, batch).await,
     };
-    let (mut cpu, mut last_error) = (turn.cpu.clone(), None);
+    let mut cpu = turn.cpu.clone();
+    let mut last_error = None;
     if sizegate_policy::is_record_at_fault(&batch.violation, facts) {
         let to = to.as_ref().map_err(DivertError::clone)?;
         last_error = shared.side_writer.last_error(&to.topic, batch.partition);
@@ -111,7 +113,8 @@ async fn reserve_and_split(
     if last_error.is_some() {
         cpu.workspace = cpu.workspace.without_waiting();
     }
-    let (budget, max_bytes) = (&shared.budget, shared.memory.pools.max_rewritten_bytes);
+    let budget = &shared.budget;
+    let max_bytes = shared.memory.pools.max_rewritten_bytes;
     let opened_bytes = rewriter.job(batch).opened_bytes(&cpu, max_bytes).await?;
     if opened_bytes == 0 && facts.codec != Some(Codec::None) {
         return Err(DivertError::NoMemory.into());
@@ -134,7 +137,8 @@ async fn reserve_and_split(
     let mut memory = Arc::new(memory);
 
     cpu.workspace = cpu.workspace.after(reserved_bytes);
-    let (job, lease) = (rewriter.job(batch), Arc::clone(&memory));
+    let job = rewriter.job(batch);
+    let lease = Arc::clone(&memory);
     let attribution = Attribution::new(shared, &rewriter.client);
     let splitting = cpu.run(Role::Producer, facts.wire_bytes, move |scratch| {
         let _lease = &lease;

@@ -147,7 +147,8 @@ impl Job {
         violation: Violation,
     ) -> Obstacle {
         let mut measured = self.batch.measured.clone();
-        (measured.facts, measured.gain) = (self.facts(open), part.gain);
+        measured.facts = self.facts(open);
+        measured.gain = part.gain;
         let index = violation.record.map_or(0, |record| record.index);
         let restated = open.parts().nth(index as usize).and_then(|(_, record)| {
             let limit = &violation.limit;

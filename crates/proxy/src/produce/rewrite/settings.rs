@@ -63,7 +63,8 @@ impl Settings {
 
     /// Returns the topics whose settings decide whether a batch is rewritten.
     fn needed_by(&self, batch: &ToRewrite) -> Vec<Arc<str>> {
-        let (name, policy) = (&batch.topic.name, &batch.topic.policy);
+        let name = &batch.topic.name;
+        let policy = &batch.topic.policy;
         match &policy.offload {
             Some(offload) => self.policy.deciding_topics(offload, name),
             None => policy.side_topic.iter().chain([name]).cloned().collect(),
@@ -120,7 +121,8 @@ impl Settings {
 
     /// Returns the destination of a batch's values, if its rule offloads.
     pub(super) fn placement(&self, batch: &ToRewrite) -> Option<Placement> {
-        let (offload, topic) = (batch.topic.policy.offload.as_ref()?, &batch.topic.name);
+        let offload = batch.topic.policy.offload.as_ref()?;
+        let topic = &batch.topic.name;
         let settings_of = |name: &str| self.of(batch, name);
         Some(
             self.policy

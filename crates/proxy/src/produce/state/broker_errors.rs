@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn an_error_applies_to_its_partitions_batches_that_had_begun_except_for_the_first_sequence() {
-        let (mut errors, at) = (BrokerErrors::default(), Instant::now() + TICK);
+        let mut errors = BrokerErrors::default();
+        let at = Instant::now() + TICK;
         errors.insert(OwnedKey::FIRST, &[0], at);
         for (partition, sequence, begun, expected) in [
             (0, 1, at - TICK, true),
@@ -178,7 +179,8 @@ mod tests {
 
     #[test]
     fn an_error_applies_to_unread_batches_until_the_socket_is_empty_or_a_retry_follows_it() {
-        let (mut errors, at) = (BrokerErrors::default(), Instant::now());
+        let mut errors = BrokerErrors::default();
+        let at = Instant::now();
         let is_held = |errors: &BrokerErrors| {
             errors.would_overtake(&key(7, 0), &header(0, 1), errors.begun(at + TICK))
         };
@@ -196,7 +198,8 @@ mod tests {
 
     #[test]
     fn partitions_share_their_topics_name_and_entries_end_with_the_last_earlier_request() {
-        let (mut errors, at) = (BrokerErrors::default(), Instant::now());
+        let mut errors = BrokerErrors::default();
+        let at = Instant::now();
         let name = OwnedKey::Name(vec![b'a'; 30_000].into());
         errors.insert(name, &Vec::from_iter(0..10_000), at);
         errors.insert(OwnedKey::FIRST, &[0], at + TICK);

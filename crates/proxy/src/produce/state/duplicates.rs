@@ -100,7 +100,8 @@ impl Duplicates {
             return;
         }
         self.superseded.sort_unstable();
-        let (mut superseded, mut positions) = (self.superseded.iter().peekable(), 0..);
+        let mut superseded = self.superseded.iter().peekable();
+        let mut positions = 0..;
         evaluated.retain(|_| {
             let position = positions.next();
             superseded
@@ -168,7 +169,9 @@ mod tests {
             let frame = request(&topics);
             let mut layout = ProduceLayout::default();
             layout.read(&frame, VERSION).unwrap();
-            let (mut evaluated, mut last, mut expected) = (Vec::new(), BTreeMap::new(), Vec::new());
+            let mut evaluated = Vec::new();
+            let mut last = BTreeMap::new();
+            let mut expected = Vec::new();
             for (topic_entry, (name, partitions)) in topics.iter().enumerate() {
                 for partition in partitions {
                     let partition_entry = evaluated.len();

@@ -172,7 +172,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_producer_that_has_retried_at_another_broker_is_held_once_more_and_stays_connected() {
         for later in [3, 9] {
-            let (mut failed, key) = (FailedBatches::default(), (7, 0, OwnedKey::FIRST));
+            let mut failed = FailedBatches::default();
+            let key = (7, 0, OwnedKey::FIRST);
             failed.insert_held(key.clone(), &header(1));
             assert_eq!(failed.check(&key, &header(2)), Some(19));
             tokio::time::advance(2 * RETRY_TIMEOUT).await;
@@ -188,7 +189,8 @@ mod tests {
             ([1, 2, 1, 2], [Some(19), Some(19), None, None]),
             ([1, 2, 2, 0], [Some(19), Some(19), Some(19), None]),
         ] {
-            let (mut failed, key) = (FailedBatches::default(), (7, 0, OwnedKey::FIRST));
+            let mut failed = FailedBatches::default();
+            let key = (7, 0, OwnedKey::FIRST);
             failed.insert(key.clone(), &header(0), 19);
             assert_eq!(
                 sequences.map(|sequence| failed.check(&key, &header(sequence))),

@@ -207,7 +207,8 @@ impl Progress {
             is_inherited: false,
             pass: Pass::Contents,
         };
-        let (decoded, findings) = (self.decoded(key), self.findings.as_ref());
+        let decoded = self.decoded(key);
+        let findings = self.findings.as_ref();
         decoded.is_some_and(|decoded| decoded.contents.is_ticket_free)
             || findings.is_some_and(|findings| findings.ticket_free.contains(&partition_entry))
     }

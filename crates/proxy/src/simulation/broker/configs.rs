@@ -51,19 +51,23 @@ fn topic_configs(topic: &str, retention: Retention) -> Vec<DescribeConfigsResour
 
 impl Cluster {
     pub(super) fn describe_configs(&self, request: &Received) -> DescribeConfigsResponse {
-        let (scenario, broker) = (&self.world.scenario, request.broker);
+        let scenario = &self.world.scenario;
+        let broker = request.broker;
         let mut response = self.view().describe_configs(&request.decode());
         for result in &mut response.results {
             let name = result.resource_name.to_string();
             let settings = scenario.lifetimes.settings(&name);
             if self.faults(broker).any(|it| it == FaultKind::NoConfigs) {
-                (result.error_code, result.configs) = (REQUEST_TIMED_OUT, Vec::new());
+                result.error_code = REQUEST_TIMED_OUT;
+                result.configs = Vec::new();
             } else if result.resource_type == RESOURCE_BROKER {
                 let bytes = scenario.max_request_bytes;
                 let limit = config("socket.request.max.bytes", bytes, STATIC_BROKER_CONFIG);
-                (result.error_code, result.configs) = (0, vec![limit]);
+                result.error_code = 0;
+                result.configs = vec![limit];
             } else if settings.is_denied {
-                (result.error_code, result.configs) = (TOPIC_AUTHORIZATION_FAILED, Vec::new());
+                result.error_code = TOPIC_AUTHORIZATION_FAILED;
+                result.configs = Vec::new();
             } else {
                 result
                     .configs

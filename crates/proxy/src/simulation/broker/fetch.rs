@@ -107,8 +107,8 @@ impl Cluster {
                     self.topic_name(&topic.topic, topic.topic_id),
                     wanted.partition as usize,
                 );
-                let (offset, max_bytes) =
-                    (wanted.fetch_offset, wanted.partition_max_bytes as usize);
+                let offset = wanted.fetch_offset;
+                let max_bytes = wanted.partition_max_bytes as usize;
                 match partitions
                     .iter_mut()
                     .find(|cached| cached.partition == partition)
@@ -140,27 +140,29 @@ impl Cluster {
         max_bytes: i32,
     ) -> Vec<FetchableTopicResponse> {
         let (logs, mut room) = (self.logs.lock(), Room::new(max_bytes));
-        let (mut topics, mut served) = (Vec::<FetchableTopicResponse>::new(), Vec::new());
+        let mut topics = Vec::<FetchableTopicResponse>::new();
+        let mut served = Vec::new();
         for cached in &mut session.partitions {
-            let (partition, name) = (&cached.partition, &cached.partition.0);
+            let partition = &cached.partition;
+            let name = &cached.partition.0;
             let mut data = PartitionData::default().with_partition_index(partition.1 as i32);
             let mut bytes = 0;
             if self.leads(broker, partition) {
-                let (batches, end) = (logs.from(partition, cached.offset), logs.end(partition));
+                let batches = logs.from(partition, cached.offset);
+                let end = logs.end(partition);
                 assert!(
                     (0..=end).contains(&cached.offset),
                     "a broker was asked for an offset outside its log"
                 );
                 bytes = room.take(batches, cached.max_bytes);
-                (
-                    data.high_watermark,
-                    data.last_stable_offset,
-                    data.log_start_offset,
-                ) = (end, end, 0);
+                data.high_watermark = end;
+                data.last_stable_offset = end;
+                data.log_start_offset = 0;
                 data.records = Some(slice(batches, bytes));
                 self.note_fallback_read(partition, data.records.as_ref().unwrap());
             } else {
-                (data.error_code, data.high_watermark) = (NOT_LEADER_OR_FOLLOWER, -1);
+                data.error_code = NOT_LEADER_OR_FOLLOWER;
+                data.high_watermark = -1;
             }
             let has_news =
                 bytes > 0 || data.error_code != 0 || data.high_watermark != cached.high_watermark;

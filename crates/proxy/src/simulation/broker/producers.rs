@@ -63,7 +63,8 @@ impl Producers {
             return Err(INVALID_PRODUCER_EPOCH);
         }
         if batch.producer_epoch > state.epoch {
-            (state.epoch, state.next_sequence) = (batch.producer_epoch, 0);
+            state.epoch = batch.producer_epoch;
+            state.next_sequence = 0;
             state.recent.clear();
         }
         let sequences = batch.base_sequence..batch.base_sequence + batch.records_count;

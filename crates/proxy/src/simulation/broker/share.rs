@@ -48,7 +48,8 @@ fn member(received: &Received, group: Option<&GroupId>) -> Member {
 impl Cluster {
     pub(super) async fn share_fetch(self: &Arc<Self>, received: &Received) -> ShareFetchResponse {
         let request: ShareFetchRequest = received.decode();
-        let (broker, member) = (received.broker, member(received, request.group_id.as_ref()));
+        let broker = received.broker;
+        let member = member(received, request.group_id.as_ref());
         let mut entries = Entries::new();
         let partitions = match self.update_share_session(received, member, &request, &mut entries) {
             Ok(partitions) => partitions,
@@ -173,7 +174,8 @@ impl Cluster {
         for (partition, offset) in &available {
             let batches = logs.from(partition, *offset);
             let read_bytes = room.take(batches, request.max_bytes as usize / available.len());
-            let (mut ranges, mut bytes) = (Vec::new(), 0);
+            let mut ranges = Vec::new();
+            let mut bytes = 0;
             let total = |ranges: &[AcquiredRecords]| {
                 ranges
                     .iter()
@@ -192,7 +194,8 @@ impl Cluster {
             if !ranges.is_empty() {
                 count += total(&ranges);
                 let entry = entries.entry((*partition).clone()).or_default();
-                (entry.records, entry.acquired_records) = (Some(slice(batches, bytes)), ranges);
+                entry.records = Some(slice(batches, bytes));
+                entry.acquired_records = ranges;
             }
         }
         count > 0

@@ -25,10 +25,8 @@ impl Cluster {
                 .last()
                 .unwrap()
                 .to_owned();
-            let (attempt, at) = (
-                received.attempt().unwrap(),
-                received.exchange.forwarded_at(),
-            );
+            let attempt = received.attempt().unwrap();
+            let at = received.exchange.forwarded_at();
             let claims = &mut self.world.history.lock().claims;
             claims.tickets.extend(start.map(|start| {
                 (

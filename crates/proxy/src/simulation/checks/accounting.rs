@@ -51,11 +51,10 @@ pub(super) fn incomplete_batches<'a>(
         .iter()
         .zip(count_copies(run))
         .filter_map(|(batch, copies)| {
-            let (attempt, missing) = (
-                *batch.attempts.last()?,
-                copies.iter().filter(|count| **count == 0).count(),
-            );
-            let (topic, partition) = (batch.plan.topic.name, batch.plan.partition);
+            let attempt = *batch.attempts.last()?;
+            let missing = copies.iter().filter(|count| **count == 0).count();
+            let topic = batch.plan.topic.name;
+            let partition = batch.plan.partition;
             let text = format!(
                 "{missing} of the {} records of #{attempt} for {topic}-{partition} are lost",
                 copies.len()
@@ -116,7 +115,8 @@ pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Ve
         let Some(attempt) = append.attempt else {
             continue;
         };
-        let (first, last) = (append.records[0], append.records[append.records.len() - 1]);
+        let first = append.records[0];
+        let last = append.records[append.records.len() - 1];
         let batch = &history.batches[first.batch];
         let stream = (
             history.attempts[attempt].session,

@@ -140,7 +140,8 @@ fn missed_deadline(
             return None;
         }
         if attempt.started_at > turn_started_at + turn_ms {
-            (turns, turn_started_at) = (turns - 1, attempt.answered_at);
+            turns = turns - 1;
+            turn_started_at = attempt.answered_at;
         }
         if turns == 0 {
             return Some(attempt.answered_at);
@@ -159,7 +160,8 @@ fn direct_delivery(run: &Run<'_>, plan: &ConsumerPlan, from: &Position, end: i64
     else {
         unreachable!("only Fetch asks for offsets")
     };
-    let (history, count) = (run.history, plan.partitions.len());
+    let history = run.history;
+    let count = plan.partitions.len();
     let log = &history.logs[&from.partition][from.offset as usize..end as usize];
     let mut bytes = 0;
     let fitting = log

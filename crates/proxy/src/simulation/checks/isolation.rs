@@ -44,7 +44,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
                 continue;
             };
             let is_ordinary = !std::mem::take(&mut follows_oversized) && is_within_limits;
-            let (start, end) = (previous_end.max(*period.start()), *period.end());
+            let start = previous_end.max(*period.start());
+            let end = *period.end();
             previous_end = previous_end.max(end);
             let attempts: Vec<&Attempt> = request
                 .attempts
@@ -170,10 +171,8 @@ fn describe_delay(
 /// read the request.
 fn period_of(run: &Run<'_>, request: &Request) -> Option<RangeInclusive<Time>> {
     let attempt = |id: Option<&usize>| id.map(|id| &run.history.attempts[*id]);
-    let (first, last) = (
-        attempt(request.attempts.first())?,
-        attempt(request.attempts.last())?,
-    );
+    let first = attempt(request.attempts.first())?;
+    let last = attempt(request.attempts.last())?;
     if last.expects_response {
         return Some(first.started_at..=request.finished_at.min(run.scenario.deadline()));
     }

@@ -57,7 +57,8 @@ impl Run<'_> {
 
     /// Returns whether the proxy may rewrite a batch without the settings of `topic`.
     fn may_ignore_settings(&self, topic: &str, batch: &Batch) -> bool {
-        let (plan, own) = (self.lifetimes(), batch.plan.topic);
+        let plan = self.lifetimes();
+        let own = batch.plan.topic;
         let attempt = &self.history.attempts[batch.attempts[0]];
         let cannot_wait = !attempt.expects_response || plan.is_member(own) || own == DEAD_LETTERS;
         plan.settings(topic).is_denied || (cannot_wait && self.may_be_unread(topic, batch))
@@ -84,7 +85,8 @@ impl Run<'_> {
 
     fn finding(&self, batch: &Batch, problem: &str) -> Finding {
         let id = *batch.attempts.last().unwrap();
-        let (attempt, topic) = (&self.history.attempts[id], batch.plan.topic.name);
+        let attempt = &self.history.attempts[id];
+        let topic = batch.plan.topic.name;
         let at = attempt.answered_at.min(self.session(attempt).closed_at);
         Finding::new(
             at,

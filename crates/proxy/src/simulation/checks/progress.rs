@@ -194,7 +194,8 @@ fn backlog_ms(run: &Run<'_>, client: usize) -> Time {
 /// drain. The second check skips producers with `acks=0`, because the proxy reads ahead on their connections.
 pub(super) fn drains_stop_between_requests(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for drain in &run.history.drains {
-        let (started_at, ended_at) = (*drain.period.start(), *drain.period.end());
+        let started_at = *drain.period.start();
+        let ended_at = *drain.period.end();
         if ended_at - started_at > drain.timeout_ms + EXIT_MS {
             findings.push(Finding {
                 at: ended_at,
@@ -228,7 +229,8 @@ fn is_without_acks(run: &Run<'_>, attempt: &Attempt) -> bool {
 /// Checks that a drain waits only briefly for Fetch and JoinGroup requests, which a consumer retries on its next connection.
 pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for attempt in &run.history.attempts {
-        let (session, requests) = (run.session(attempt), &run.plan(attempt.client).requests);
+        let session = run.session(attempt);
+        let requests = &run.plan(attempt.client).requests;
         if let Some(drain) = run.drain_of(session)
             && !requests.iter().any(|(_, request)| request.is_produce())
             && attempt.forwarded_at < *drain.period.start()

@@ -79,7 +79,8 @@ fn why_not_skippable(
     position: &Position,
     batch: usize,
 ) -> Option<&'static str> {
-    let (history, now) = (run.history, attempt.answered_at);
+    let history = run.history;
+    let now = attempt.answered_at;
     let kinds = Vec::from_iter(run.damages(position, now).map(|damage| damage.kind));
     let is_shared = run
         .plan(attempt.client)

@@ -59,7 +59,8 @@ pub(super) fn brokers_accept_the_size_of_every_part(run: &Run<'_>, findings: &mu
         appends.filter(|append| append.error_code == MESSAGE_TOO_LARGE)
     {
         let batch = &run.history.batches[records[0].batch];
-        let (count, total) = (records.len(), batch.plan.values.len());
+        let count = records.len();
+        let total = batch.plan.values.len();
         if count < total {
             let text = format!(
                 "a broker refused a part with {count} of the {total} records for {}",

@@ -32,10 +32,8 @@ fn missed<'a>(run: &'a Run<'_>) -> impl Iterator<Item = Missed<'a>> {
         .shared
         .iter()
         .filter_map(move |((group, position), record)| {
-            let (at, client) = (
-                record.archived_at?,
-                run.history.attempts[*record.deliveries.last()?].client,
-            );
+            let at = record.archived_at?;
+            let client = run.history.attempts[*record.deliveries.last()?].client;
             let is_missed = OFFLOADED_TOPICS
                 .iter()
                 .any(|topic| topic.name == position.partition.0)
@@ -77,7 +75,8 @@ pub(super) fn missed_records_reach_the_fallback_topic(run: &Run<'_>, findings: &
 /// Returns whether a response that may have had the records of an acquisition was lost, or a drain expired before their copy
 /// could be written.
 fn is_interrupted(run: &Run<'_>, id: usize) -> bool {
-    let (history, acquiring) = (run.history, &run.history.attempts[id]);
+    let history = run.history;
+    let acquiring = &run.history.attempts[id];
     let acquired_at = history.claims.polls[&id]
         .released_at
         .min(acquiring.answered_at);
@@ -148,7 +147,8 @@ pub(super) fn an_only_member_misses_no_record(run: &Run<'_>, findings: &mut Vec<
         client,
     } in missed(run)
     {
-        let (history, plan) = (run.history, run.plan(client).consumer.as_ref().unwrap());
+        let history = run.history;
+        let plan = run.plan(client).consumer.as_ref().unwrap();
         let first = &history.attempts[record.deliveries[0]];
         let acquired_bytes = acquired_bytes(run, group);
         let is_fair = is_steady_only_member(run, client)

@@ -75,7 +75,8 @@ fn may_be_refused(run: &Run<'_>, Batch { plan, .. }: &Batch, attempt: &Attempt) 
 }
 
 fn has_lost_connection(run: &Run<'_>, attempt: &Attempt) -> bool {
-    let (session, plan) = (run.session(attempt), run.plan(attempt.client));
+    let session = run.session(attempt);
+    let plan = run.plan(attempt.client);
     let read_at = session.connection.proxy_read_at(attempt.frame.end);
     // A slow broker may read its last requests long after the proxy has closed.
     let is_broker_slow = plan.service != Service::Normal

@@ -138,7 +138,8 @@ impl Consumer<'_> {
         version: i16,
         wanted: &[Position],
     ) -> Option<R::Response> {
-        let (world, now) = (self.world, self.world.now());
+        let world = self.world;
+        let now = self.world.now();
         let id = world.history.lock().attempts.len();
         let (frame, start) = self.link.encode(request, version, id as i32);
         {
@@ -206,7 +207,8 @@ impl Consumer<'_> {
 
     /// Returns the records of the complete batches in `fetched`, and the offset after the last of those batches.
     fn read(&mut self, fetched: Option<&Bytes>) -> (Vec<(i64, Receipt)>, Option<i64>) {
-        let (mut receipts, mut end) = (Vec::new(), None);
+        let mut receipts = Vec::new();
+        let mut end = None;
         for batch in fetched.into_iter().flat_map(records::whole_batches) {
             let header = BatchHeader::read(&batch).unwrap();
             end = Some(header.base_offset + i64::from(header.last_offset_delta) + 1);

@@ -97,7 +97,8 @@ impl<'a> Messages<'a> {
         let batches: Vec<usize> = all
             .filter(|batch| history.batches[*batch].error_code.is_none())
             .collect();
-        let (mut parts, mut decompressed_bytes) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut decompressed_bytes = 0;
         for id in &batches {
             let batch = &mut history.batches[*id];
             batch.attempts.push(attempt);
@@ -108,7 +109,8 @@ impl<'a> Messages<'a> {
                 decompressed_bytes += batch.plan.value_bytes();
             }
         }
-        let (plan, id) = (&self.plan.requests[request].1, attempt as i32);
+        let plan = &self.plan.requests[request].1;
+        let id = attempt as i32;
         let (frame, position) = match *plan {
             RequestPlan::Produce(_) => {
                 link.encode(&self.produce_request(&parts), self.plan.produce_version, id)
@@ -143,7 +145,8 @@ impl<'a> Messages<'a> {
             )
         });
         drop(history);
-        let (count, bytes) = (batches.len(), frame.len());
+        let count = batches.len();
+        let bytes = frame.len();
         world.note(
             Some(self.client),
             format!("sends request {request} as #{attempt}: {count} batches, {bytes} bytes"),
@@ -262,7 +265,8 @@ impl<'a> Messages<'a> {
         let mut errors: Vec<i16> = codes.into_iter().filter(|code| *code != 0).collect();
         errors.dedup();
         let attempt = &mut history.attempts[sent.attempt];
-        (attempt.answered_at, attempt.has_error) = (world.now(), !errors.is_empty());
+        attempt.answered_at = world.now();
+        attempt.has_error = !errors.is_empty();
         if retry == Retry::None {
             history.requests[self.first_request + sent.request].finished_at = world.now();
         }
@@ -366,7 +370,8 @@ impl<'a> Messages<'a> {
                     unanswered.find(|(_, plan)| (plan.topic, plan.partition) == (topic, partition));
                 if oldest.is_some_and(|(oldest, _)| oldest == id) {
                     let next = self.sequences.get_mut(&(topic, partition)).unwrap();
-                    (next.epoch, next.base) = (next.epoch + 1, 0);
+                    next.epoch = next.epoch + 1;
+                    next.base = 0;
                 }
             }
             *code

@@ -148,7 +148,8 @@ impl Generator {
     }
 
     fn add_producer(&mut self, has_large_values: bool) {
-        let (codec, mut times) = (self.random.choose(Codec::ALL), Vec::new());
+        let codec = self.random.choose(Codec::ALL);
+        let mut times = Vec::new();
         for _ in 0..self.random.between(1, 3) {
             let at = if times.is_empty() && !self.random.one_in(3) {
                 START

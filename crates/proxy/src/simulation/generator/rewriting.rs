@@ -52,7 +52,8 @@ pub(in crate::simulation) fn generate_rewrites(seed: u64) -> Scenario {
 /// Generates a scenario like [`generate_rewrites`], but with placeholders. Most producers are idempotent and have five requests
 /// in flight.
 pub(in crate::simulation) fn generate_placeholders(seed: u64) -> Scenario {
-    let (mut scenario, mut random) = (generate_rewrites(!seed), Random(seed));
+    let mut scenario = generate_rewrites(!seed);
+    let mut random = Random(seed);
     let reloaded = scenario
         .operations
         .iter_mut()
@@ -73,7 +74,8 @@ pub(in crate::simulation) fn generate_placeholders(seed: u64) -> Scenario {
     }
     for client in &mut scenario.clients {
         if !random.one_in(4) {
-            (client.acks, client.max_in_flight) = (Acks::Idempotent, 5);
+            client.acks = Acks::Idempotent;
+            client.max_in_flight = 5;
         }
     }
     scenario
@@ -119,7 +121,8 @@ impl Generator {
         client.connects_at = START - 500;
         client.acks = random.choose(&[Acks::All, Acks::All, Acks::All, Acks::Leader, client.acks]);
         if random.one_in(3) {
-            (client.max_in_flight, client.timeout_ms) = (6, 2000);
+            client.max_in_flight = 6;
+            client.timeout_ms = 2000;
             client.service = Service::Slow {
                 bytes_per_second: 200_000,
             };

@@ -142,7 +142,8 @@ impl End {
 
     fn fail(&mut self, error: ErrorKind) {
         self.error.get_or_insert(error);
-        (self.unsent, self.in_flight_bytes) = (Buffer::default(), 0);
+        self.unsent = Buffer::default();
+        self.in_flight_bytes = 0;
         for waker in [
             &mut self.reader,
             &mut self.close_watcher,
@@ -208,7 +209,8 @@ impl State {
 
     /// Yields the next segment that an end sends, or `None` if it will never send again.
     fn poll_segment(&mut self, side: usize, cx: &Context<'_>) -> Poll<Option<Segment>> {
-        let (is_cut, rate) = (self.is_cut, self.path.bytes_per_second);
+        let is_cut = self.is_cut;
+        let rate = self.path.bytes_per_second;
         let (end, peer) = self.pair(side);
         if std::mem::take(&mut end.must_send_reset) {
             return Poll::Ready(Some(Segment::Reset));

@@ -7,7 +7,8 @@ use bytes::BytesMut;
 use super::*;
 
 async fn pair(path: Path) -> (Clock, Endpoint, Endpoint) {
-    let (clock, address) = (Clock::start(), SocketAddr::from(([10, 0, 0, 1], 1)));
+    let clock = Clock::start();
+    let address = SocketAddr::from(([10, 0, 0, 1], 1));
     let network = Network::new(clock);
     let listener = network.listen(address, Host::PEER);
     let client = network.connect(Host::PEER, address, path).await.unwrap();

@@ -26,7 +26,8 @@ pub(in crate::simulation) async fn inflict(
     let (index, position, path) = {
         let claims = &mut world.history.lock().claims;
         let (position, path) = claims.tickets.iter().cycle().nth(damage.ticket).unwrap();
-        let (kind, period) = (damage.kind, world.now()..=NEVER);
+        let kind = damage.kind;
+        let period = world.now()..=NEVER;
         claims.damages.push(DamagedObject {
             path: path.clone(),
             kind,

@@ -64,11 +64,9 @@ impl ClaimPlan {
 
 impl fmt::Display for ClaimPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (grace, lock, calm) = (
-            seconds(self.grace_ms),
-            seconds(self.lock_ms),
-            seconds(self.calm_at),
-        );
+        let grace = seconds(self.grace_ms);
+        let lock = seconds(self.lock_ms);
+        let calm = seconds(self.calm_at);
         writeln!(
             f,
             "a store with a latency of {:?} ms, grace {grace}, locks of {lock}, at most {} deliveries, calm from {calm}",

@@ -57,7 +57,8 @@ pub(super) fn in_order<F: Future>(task: F) -> impl Future<Output = F::Output> {
         *tasks += 1;
         Some((Arc::clone(queue), *tasks))
     });
-    let (mut task, mut waker) = (Box::pin(task), None);
+    let mut task = Box::pin(task);
+    let mut waker = None;
     poll_fn(move |cx| {
         if let Some((queue, number)) = place.take() {
             waker = Some(Waker::from(Arc::new(QueuedWaker {

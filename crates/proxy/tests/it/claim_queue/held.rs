@@ -10,7 +10,8 @@ const NOT_ENOUGH_REPLICAS: i16 = 19;
 
 /// Starts a proxy whose broker answers the first Produce request with `error_code`, once the returned token is cancelled.
 fn failing_once(error_code: i16) -> (Setting, CancellationToken) {
-    let (fails, requests) = (CancellationToken::new(), AtomicU64::new(0));
+    let fails = CancellationToken::new();
+    let requests = AtomicU64::new(0);
     let told = fails.clone();
     let broker = Broker::start(&topics(), move |request, _| {
         let is_first = request.api_key == ApiKey::Produce as i16

@@ -275,7 +275,8 @@ fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
     let mut left: Vec<Connection> = (0..4).map(|_| proxy.connect()).collect();
     std::thread::scope(|scope| {
         for (nth, connection) in left.iter_mut().enumerate() {
-            let (broker, frame) = (&broker, &frame);
+            let broker = &broker;
+            let frame = &frame;
             scope.spawn(move || {
                 let time = Some(Duration::from_secs(3));
                 connection.stream().set_write_timeout(time).unwrap();

@@ -83,7 +83,8 @@ impl Mixed {
 
     /// Checks every property, and returns the outcome in enforce mode.
     fn check(&self) -> Outcome {
-        let (case, setup) = (&self.large, self.large.start());
+        let case = &self.large;
+        let setup = self.large.start();
         let dry = self.dry_run(&setup);
         assert_eq!(setup.effect(), None, "a dry run has written something");
         let (code, message) = self.send(&setup);

@@ -49,7 +49,8 @@ async fn a_value_that_was_read_ahead_is_served_without_the_store_until_it_expire
 #[tokio::test]
 async fn reading_ahead_takes_at_most_a_quarter_of_the_memory() {
     let fixture = Fixture::with_memory(4 * MIB);
-    let (fills, exceeds) = (fixture.stored(MIB).await, fixture.stored(MIB + 1).await);
+    let fills = fixture.stored(MIB).await;
+    let exceeds = fixture.stored(MIB + 1).await;
     assert!(!fixture.values.read_ahead(&exceeds));
     assert!(fixture.values.read_ahead(&fills));
     assert!(!fixture.values.read_ahead(&fixture.stored(1).await));
@@ -59,7 +60,8 @@ async fn reading_ahead_takes_at_most_a_quarter_of_the_memory() {
 async fn a_needed_read_takes_the_memory_of_a_pending_or_finished_read_ahead_at_once() {
     for has_arrived in [false, true] {
         let fixture = Fixture::with_memory(4 * MIB);
-        let (ahead, needed) = (fixture.stored(MIB).await, fixture.stored(4 * MIB).await);
+        let ahead = fixture.stored(MIB).await;
+        let needed = fixture.stored(4 * MIB).await;
         assert!(fixture.values.read_ahead(&ahead));
         if has_arrived {
             settle(&fixture, &ahead).await;
@@ -76,7 +78,8 @@ async fn a_needed_read_takes_the_memory_of_a_pending_or_finished_read_ahead_at_o
 #[tokio::test]
 async fn a_value_that_was_delivered_is_evicted_before_one_that_was_read_ahead() {
     let fixture = Fixture::with_memory(4 * MIB);
-    let (ahead, delivered) = (fixture.stored(MIB).await, fixture.stored(2 * MIB).await);
+    let ahead = fixture.stored(MIB).await;
+    let delivered = fixture.stored(2 * MIB).await;
     assert!(fixture.values.read_ahead(&ahead));
     settle(&fixture, &ahead).await;
     let mut pending = fixture.values.begin(&delivered, false).unwrap();

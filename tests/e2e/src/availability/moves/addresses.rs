@@ -63,7 +63,8 @@ fn swap_during_a_request(old: &Broker, new: &Broker) -> (Sizegate, Connection) {
 #[test]
 fn a_session_to_a_brokers_old_address_closes_after_its_request_is_answered() {
     let answer = CancellationToken::new();
-    let (old, new) = (slow_broker(&answer), Broker::healthy(&TOPICS));
+    let old = slow_broker(&answer);
+    let new = Broker::healthy(&TOPICS);
     let (sizegate, mut client) = swap_during_a_request(&old, &new);
     answer.cancel();
     assert_eq!(client.receive_produce(9).unwrap().1[0].code, 0);
@@ -143,9 +144,11 @@ fn isolated_broker() -> (Broker, Arc<AtomicBool>) {
 
 #[test]
 fn a_broker_with_stale_metadata_neither_blocks_copies_nor_closes_sessions_again() {
-    let (old, new) = (Site::start("scripted"), Site::start("scripted"));
+    let old = Site::start("scripted");
+    let new = Site::start("scripted");
     let (stale, is_isolated) = isolated_broker();
-    let (first, second) = (&old.broker, &new.broker);
+    let first = &old.broker;
+    let second = &new.broker;
     list(&[first, second, &stale], &[first, second, &stale]);
     let sizegate = proxy(&stale.bootstrap(), RARELY);
     let divert = |client: &mut Connection| {
@@ -162,7 +165,8 @@ fn a_broker_with_stale_metadata_neither_blocks_copies_nor_closes_sessions_again(
     assert!(before.is_closed_within(HANG_TIMEOUT));
     let mut of_stale = Connection::open(sizegate.node(3));
     let mut client = eventually(HANG_TIMEOUT, "a session at the new address", || {
-        let (count, mut client) = (second.received().len(), Connection::open(sizegate.node(1)));
+        let count = second.received().len();
+        let mut client = Connection::open(sizegate.node(1));
         cluster_at(&mut client)?;
         (second.received().len() > count).then_some(client)
     });
@@ -179,7 +183,8 @@ fn a_broker_whose_name_is_unknown_is_retried_before_its_client_is_disconnected()
     // The resolver rejects an empty label itself, so no query leaves the machine.
     let broker = with_metadata(|response| {
         let mut unknown = response.brokers[0].clone();
-        (unknown.node_id, unknown.host) = (BrokerId(2), text("kafka..invalid"));
+        unknown.node_id = BrokerId(2);
+        unknown.host = text("kafka..invalid");
         response.brokers.push(unknown);
     });
     let sizegate = Sizegate::builder(&broker.bootstrap()).start();

@@ -33,7 +33,8 @@ fn wait_for_failed_logins(site: &Site, count: usize) {
 
 /// Starts two clusters that require a login, and a replica that has none. Also returns a client of broker 1 in cluster `a`.
 fn start_without_login() -> (Site, Site, Name, Sizegate, Connection) {
-    let (a, b) = (Site::start_with("a", true), Site::start_with("b", true));
+    let a = Site::start_with("a", true);
+    let b = Site::start_with("b", true);
     let name = Name::of(&a.broker.bootstrap());
     let sizegate = proxy(&name.bootstrap(), OFTEN);
     wait_for_failed_logins(&a, 5);
@@ -81,7 +82,8 @@ fn without_a_login_a_busy_replica_stays_and_an_idle_one_follows_and_no_further_l
     name.point_at(&a.broker.bootstrap());
     wait_for_failed_logins(&a, 15);
     let checks = || a.broker.control_requests(ApiKey::ApiVersions);
-    let (failed_before, checks_before) = (a.failed_logins.load(SeqCst), checks());
+    let failed_before = a.failed_logins.load(SeqCst);
+    let checks_before = checks();
     name.point_at(&b.broker.bootstrap());
     eventually(HANG_TIMEOUT, "two health checks", || {
         assert_eq!(log_in(&sizegate.bootstrap()).unwrap().1, "a");
@@ -116,7 +118,8 @@ fn without_a_login_a_busy_replica_follows_the_name_once_its_cluster_is_silent() 
 #[test]
 fn the_clients_listener_decides_and_a_control_plane_in_another_cluster_is_down_and_writes_nothing()
 {
-    let (a, b) = (Site::start("a"), Site::start("b"));
+    let a = Site::start("a");
+    let b = Site::start("b");
     let admin_name = Name::of(&b.broker.bootstrap());
     let admin = format!(
         "admin: {{bootstrap_servers: ['{}'], refresh_interval: 1s}}",
@@ -147,7 +150,8 @@ fn the_clients_listener_decides_and_a_control_plane_in_another_cluster_is_down_a
 
 #[test]
 fn a_replica_with_a_separate_listener_reports_that_the_clients_name_has_moved() {
-    let (a, b) = (Site::start("a"), Site::start("b"));
+    let a = Site::start("a");
+    let b = Site::start("b");
     let name = Name::of(&a.broker.bootstrap());
     let admin = format!(
         "admin: {{bootstrap_servers: ['{}'], refresh_interval: 1s}}",
@@ -166,7 +170,8 @@ fn a_replica_with_a_separate_listener_reports_that_the_clients_name_has_moved() 
 
 #[test]
 fn brokers_that_keep_reporting_different_ids_close_the_connections_only_once() {
-    let (count, is_unstable) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(false)));
+    let count = Arc::new(AtomicUsize::new(0));
+    let is_unstable = Arc::new(Mutex::new(false));
     let unstable = Arc::clone(&is_unstable);
     let broker = with_metadata(move |response| {
         if *unstable.lock().unwrap() {
@@ -204,7 +209,8 @@ fn a_request_that_names_no_cluster_waits_until_its_connection_has_shown_one() {
 /// Starts the cluster `a` with two brokers.
 fn start_pair() -> (Site, Site) {
     let (a, other) = (Site::start("a"), Site::start("a"));
-    let (first, second) = (a.broker.cluster.address, other.broker.cluster.address);
+    let first = a.broker.cluster.address;
+    let second = other.broker.cluster.address;
     for site in [&a, &other] {
         let nodes = vec![(1, first), (2, second)];
         site.broker.update(|cluster| cluster.nodes = nodes);

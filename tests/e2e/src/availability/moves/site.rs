@@ -41,7 +41,8 @@ impl Site {
         };
         let hangs = Arc::new(AtomicBool::new(false));
         let failed_logins = Arc::new(AtomicUsize::new(0));
-        let (is_hanging, failed) = (Arc::clone(&hangs), Arc::clone(&failed_logins));
+        let is_hanging = Arc::clone(&hangs);
+        let failed = Arc::clone(&failed_logins);
         let logged_in = Arc::new(Mutex::new(HashSet::new()));
         let script = move |request: &Request, _: &Cluster| {
             let mut logged_in = logged_in.lock().unwrap();

@@ -214,10 +214,8 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
             &["--output=json", "--ignore=family_member_too_small", ignored],
         ))
     };
-    let (codecs, sizes) = (
-        remaining("--ignore=family_uncompressed"),
-        remaining("--ignore=family_codec"),
-    );
+    let codecs = remaining("--ignore=family_uncompressed");
+    let sizes = remaining("--ignore=family_codec");
     let codec = only(&codecs, "family_codec", "orders-retry-0");
     assert_eq!(
         value(codec, "orders-retry-0", "compression.type")["value"],

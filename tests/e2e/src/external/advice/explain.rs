@@ -273,7 +273,8 @@ fn explain_compresses_a_record_from_files_to_about_the_java_producers_size() {
         .remove(0);
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
-    let (value, key) = (path("value"), path("key"));
+    let value = path("value");
+    let key = path("key");
     std::fs::write(&value, record.value.unwrap()).unwrap();
     std::fs::write(&key, record.key.unwrap()).unwrap();
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {

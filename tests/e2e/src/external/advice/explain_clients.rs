@@ -582,7 +582,8 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
     );
     // Use two sizes, because the client's error can depend on the size. The smaller request may fit into the socket
     // buffers. With the larger one, the client is still writing when the broker disconnects.
-    let (size, long) = (SOCKET + 100_000, 20 * MIB);
+    let size = SOCKET + 100_000;
+    let long = 20 * MIB;
     let java = || {
         Program::java("SendSizes", LATEST_KAFKA)
             .arg("values", size)

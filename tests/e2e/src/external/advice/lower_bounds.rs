@@ -159,7 +159,8 @@ fn the_refused_batchs_compressed_size_applies_only_to_a_record_of_about_its_size
         );
     }
     for (bytes, raises_topic) in [(2_000_000, false), (20_000_000, true)] {
-        let (answered, mut rule) = (ask(bytes), rule.clone());
+        let answered = ask(bytes);
+        let mut rule = rule.clone();
         let mut changes = answered["changes"].as_array().unwrap().iter();
         assert_eq!(
             changes.any(|change| change["kind"] == "topic"),

@@ -17,7 +17,8 @@ fn warnings(text: &str) -> usize {
 
 #[test]
 fn check_and_the_log_name_each_rule_whose_action_the_mode_stops() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let others = "- {name: logs, topics: [logs], limits: {record_bytes: 64KiB}, action: divert}\n\
                   - {name: orders, topics: [orders], limits: {record_bytes: 64KiB}}\n";
     let enforcing = offloading(&store.yaml()) + others;

@@ -42,10 +42,8 @@ fn assert_rungs(json: &Value, broker_limit: u64) {
     for rung in rungs {
         let size = rung["size_bytes"].as_u64().unwrap();
         let is_over = size > rung["limit_bytes"].as_u64().unwrap();
-        let (gate, codec) = (
-            rung["gate"].as_str().unwrap(),
-            rung["codec"].as_str().unwrap(),
-        );
+        let gate = rung["gate"].as_str().unwrap();
+        let codec = rung["codec"].as_str().unwrap();
         // The rule's value limit is lower than its batch and record limits, so sizegate refuses every record that
         // probes those two.
         let is_refused_here = match gate {

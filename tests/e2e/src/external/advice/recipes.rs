@@ -28,10 +28,8 @@ fn guide() -> Guide {
 impl Site {
     /// Starts a cluster of its own, because the guide's topics have fixed names.
     fn start(more_yaml: &str) -> (Self, [Topic; 2]) {
-        let (kafka, dir) = (
-            Kafka::start(LATEST_KAFKA, KafkaOptions::default()),
-            new_dir("recipes"),
-        );
+        let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+        let dir = new_dir("recipes");
         kafka.create_topic("sizegate-refusals", 3, 1, &[]);
         let topics = ["orders", "payments"].map(|name| kafka.create_topic(name, 1, 1, &[]));
         let cluster = guide()

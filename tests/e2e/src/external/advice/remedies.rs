@@ -698,10 +698,8 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
         let response = explained(sizegate, &question)?;
         (response["passes"] == false).then_some(response)
     });
-    let (verdict, step) = (
-        response["verdict"].as_str().unwrap(),
-        &response["remedy"][0],
-    );
+    let verdict = response["verdict"].as_str().unwrap();
+    let step = &response["remedy"][0];
     assert!(
         verdict.contains("No single record is too large"),
         "{verdict}"

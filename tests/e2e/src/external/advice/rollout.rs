@@ -163,7 +163,8 @@ fn a_members_rule_below_the_headroom_is_an_error_and_does_not_stop_the_main_topi
 
 #[test]
 fn observe_mode_does_not_promise_to_offload_oversized_headers() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let topic = kafka.topic("rollout", 1, &[]);
     let rule =
         "rules: [{name: all, topics: ['*'], limits: {record_bytes: 128KiB}, action: offload}]";

@@ -134,10 +134,13 @@ fn scan_gives_the_same_verdicts_as_producing_the_batches_through_sizegate() {
                     &[("retention.ms", "-1"), ("max.message.bytes", "10000000")],
                 )
             };
-            let (stored, live) = (topic("stored"), topic("live"));
+            let stored = topic("stored");
+            let live = topic("live");
             let mut direct = Connection::open(kafka.bootstrap());
             let mut through = Connection::open(sizegate.bootstrap());
-            let (mut expected, mut offset, mut left) = (Over::new(), 0, 0);
+            let mut expected = Over::new();
+            let mut offset = 0;
+            let mut left = 0;
             for batch in batches() {
                 let records = i32::from_be_bytes(batch[57..61].try_into().unwrap());
                 if direct.produce(9, -1, &[Part::new(&stored, batch.clone())])[0].code != 0 {

@@ -57,11 +57,9 @@ fn a_pattern_gets_one_rule_that_passes_all_traffic_of_its_topics() {
         .map(|(topic, sizes)| send(address, topic, sizes))
     };
     assert_eq!(traffic(&sizegate.bootstrap()), [0; 3]);
-    let (glob, regex, from) = (
-        format!("{prefix}*"),
-        format!("/{}.+/", prefix.replace('.', "[.]")),
-        format!("http://{}", sizegate.admin()),
-    );
+    let glob = format!("{prefix}*");
+    let regex = format!("/{}.+/", prefix.replace('.', "[.]"));
+    let from = format!("http://{}", sizegate.admin());
     let suggest = |pattern: &str| {
         command::sizegate_without_config(&["suggest", "--from", &from, "--topic", pattern])
     };
@@ -242,10 +240,8 @@ fn a_survey_without_a_result_names_the_likely_cause() {
 
 #[test]
 fn a_ticket_counts_with_its_values_size() {
-    let (kafka, folder) = (
-        Kafka::shared(LATEST_KAFKA),
-        crate::external::claim::offload::Folder::new(),
-    );
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let folder = crate::external::claim::offload::Folder::new();
     let (prefix, [topic]) = team(kafka, ["scans"]);
     assert_eq!(
         send(&folder.start(kafka, "").bootstrap(), &topic, &[5_000_000]),

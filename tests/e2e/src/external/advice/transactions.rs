@@ -62,10 +62,8 @@ fn observing_and_enforcing_report_the_transactions_that_java_cannot_commit() {
             ("observe", "transaction would fail."),
             ("enforce", "transaction fails."),
         ] {
-            let (topic, case) = (
-                kafka.topic("transaction", 1, &[]).name,
-                format!("{mode} {rule} {content}"),
-            );
+            let topic = kafka.topic("transaction", 1, &[]).name;
+            let case = format!("{mode} {rule} {content}");
             let rule = format!("{{name: r, topics: [{topic}], remedy: 'Send a link.', {rule}}}");
             let proxy = Sizegate::start(
                 kafka,

@@ -373,7 +373,8 @@ fn doctor_checks_each_store_operation_and_reports_unsuitable_topics() {
 #[test]
 fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
     // Both servers are needed, because moto accepts any credentials and s3s-fs accepts any bucket name.
-    let (deployment, moto) = (deploy(Server::S3sFs), deploy(Server::Moto));
+    let deployment = deploy(Server::S3sFs);
+    let moto = deploy(Server::Moto);
     let with = |deployment: &Deployment, from: &str, to: &str| {
         let yaml = deployment.yaml().replace(from, to);
         let ran = sizegate(&["claim", "doctor"], &yaml);

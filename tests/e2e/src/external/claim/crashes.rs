@@ -87,7 +87,8 @@ impl Producer {
 
     /// Sends a batch, and waits until the proxy is blocked at `step`.
     fn stop_at(&self, step: Producing, sizegate: &Sizegate, sent: &Part) {
-        let (before, puts_before) = (self.s3.objects(), self.s3.request_count("PUT"));
+        let before = self.s3.objects();
+        let puts_before = self.s3.request_count("PUT");
         let labels = [("operation", "put"), ("outcome", "created")];
         let acknowledged = || {
             let metrics = sizegate.metrics();
@@ -160,7 +161,8 @@ fn killed_while_producing(step: Producing) {
         }
         if round == rounds() {
             // Reading the whole topic proves that every ticket has its object.
-            let (mut next, mut seen) = (0, BTreeMap::new());
+            let mut next = 0;
+            let mut seen = BTreeMap::new();
             let mut connection = Connection::open(sizegate.bootstrap());
             eventually(HANG_TIMEOUT, "all records are read", || {
                 next = consume(&mut connection, &producer.topic, next, 1, &mut seen)?;

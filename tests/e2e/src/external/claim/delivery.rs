@@ -156,7 +156,8 @@ pub(crate) struct Received {
 
 /// Decodes the complete batches in `records`. Returns the records from offset `from` on, and the next offset to fetch.
 pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
-    let (mut received, mut next) = (Vec::new(), from);
+    let mut received = Vec::new();
+    let mut next = from;
     while let Ok(header) = BatchHeader::read(&records)
         && header.wire_bytes() <= records.len() as u64
     {
@@ -204,7 +205,8 @@ pub(crate) fn fetch(connection: &mut Connection, topic: &Topic, from: i64) -> (V
 /// Reads partition 0 from its start up to `end`.
 pub(crate) fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
     let mut connection = Connection::open(proxy.bootstrap());
-    let (mut digests, mut next) = (Digests::new(), 0);
+    let mut digests = Digests::new();
+    let mut next = 0;
     eventually(HANG_TIMEOUT, "the end of the partition", || {
         let (received, position) = fetch(&mut connection, topic, next);
         digests.extend(received.into_iter().map(|of| (of.offset, of.sha256)));

@@ -85,7 +85,9 @@ impl Deployment {
     }
 
     pub fn claim_check(&self) -> String {
-        let (stores, keys, options) = (&self.stores, &self.keys, &self.options);
+        let stores = &self.stores;
+        let keys = &self.keys;
+        let options = &self.options;
         format!("claim_check:\n{stores}  keys: {keys}\n{options}")
     }
 

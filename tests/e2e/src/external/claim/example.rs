@@ -80,7 +80,8 @@ fn assert_vectors_pass(vectors: &Value) {
     let arguments = [file.to_str().unwrap()];
     let ran = python("tests/clients/python/ticket_vectors.py", &arguments, None);
     assert_eq!(ran.code, 0, "{}", ran.err);
-    let (cases, outcomes) = (vectors["cases"].as_array().unwrap(), lines(&ran));
+    let cases = vectors["cases"].as_array().unwrap();
+    let outcomes = lines(&ran);
     assert!(!cases.is_empty());
     assert_eq!(outcomes.len(), cases.len());
     for (case, outcome) in cases.iter().zip(outcomes) {
@@ -143,7 +144,8 @@ impl Offloaded {
     /// Runs the reader against the broker. The arguments in `more` may override the topic and the key, or add stores and
     /// trusted origins.
     fn read_from(&self, addresses: &[&str], more: &[&str]) -> CommandOutput {
-        let (bootstrap, yaml) = (self.kafka.bootstrap(), self.store.yaml());
+        let bootstrap = self.kafka.bootstrap();
+        let yaml = self.store.yaml();
         let endpoint = yaml.split('\'').find(|part| part.starts_with("http://"));
         let arguments: [&[&str]; 5] = [
             &[
@@ -189,7 +191,8 @@ fn malformed_tickets_are_invalid_and_oversized_output_is_corrupt() {
     let mut vectors = specification_vectors();
     let cases = vectors["cases"].as_array().unwrap();
     let named = |name| cases.iter().find(|case| case["name"] == name).unwrap();
-    let (plain, mut bomb) = (named("plain").clone(), named("zstd").clone());
+    let plain = named("plain").clone();
+    let mut bomb = named("zstd").clone();
 
     let ticket = plain["ticket"].as_str().unwrap();
     let with = |field: &str| ticket.replacen('{', &format!("{{{field},"), 1);
@@ -237,7 +240,8 @@ fn a_consumer_that_bypasses_sizegate_reads_every_layout_and_encoding_from_s3() {
     let offloaded = Offloaded::new(Store::bucket(Server::S3sFs));
     let mut expected = Vec::new();
     for (seed, layout) in (1..).zip(["day", "content", "event"]) {
-        let (noise, text) = (random(100_000, seed), layout.repeat(500_000).into_bytes());
+        let noise = random(100_000, seed);
+        let text = layout.repeat(500_000).into_bytes();
         let produced: [(Codec, &[u8]); 3] = [
             (Codec::None, &noise),
             (Codec::Zstd, &text),
@@ -322,7 +326,8 @@ fn a_ticket_needs_its_key_and_is_valid_in_another_topic_only_if_trusted() {
     assert_fails(&ran, 1, "offset 0: invalid: the signature does not match");
     assert_eq!(ran.out, "");
 
-    let (broker, origin) = (offloaded.kafka.bootstrap(), &offloaded.topic.name);
+    let broker = offloaded.kafka.bootstrap();
+    let origin = &offloaded.topic.name;
     let copy = offloaded.kafka.topic("example-copy", 2, &[]);
     let stored = admin::fetch_stored(&broker, origin, 0, 1 << 20);
     let mut connection = Connection::open(&broker);
@@ -348,7 +353,8 @@ fn a_value_is_found_in_the_trash_of_a_store_that_has_moved() {
     let value = random(100_000, 1);
     offloaded.produce("event", &[(Codec::None, &value)]);
 
-    let (earlier, key) = (offloaded.address(), offloaded.store.keys().remove(0));
+    let earlier = offloaded.address();
+    let key = offloaded.store.keys().remove(0);
     let (folder, name) = key.rsplit_once('/').unwrap();
     let moved = new_dir("moved");
     let trash = moved.join(folder).join("trash");
@@ -368,7 +374,8 @@ fn a_value_is_found_in_the_trash_of_a_store_that_has_moved() {
 fn bad_arguments_are_reported_with_exit_code_2() {
     let offloaded = Offloaded::new(Store::folder());
     let absent = new_dir("absent").join("absent").display().to_string();
-    let (topic, folder) = (unique("absent"), format!("file://{absent}"));
+    let topic = unique("absent");
+    let folder = format!("file://{absent}");
     let cases: [(&[&str], &str); 5] = [
         (&["--topic", &topic], "cannot read the topic"),
         (&["--key", "k2", &absent], "No such file"),

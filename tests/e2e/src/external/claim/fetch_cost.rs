@@ -62,7 +62,8 @@ struct Cost {
 /// Reads from `offsets` up to `end` in each partition. Returns the cost, and the records of each response.
 fn read(proxy: &Replica, topic: &Topic, mut offsets: Vec<i64>, end: i64) -> (Cost, Vec<Bytes>) {
     let mut connection = Connection::open(proxy.bootstrap());
-    let (mut cost, mut all) = (Cost::default(), Vec::new());
+    let mut cost = Cost::default();
+    let mut all = Vec::new();
     while offsets.iter().any(|offset| *offset < end) {
         cost.requests += 1;
         assert!(cost.requests < 200, "{offsets:?}");
@@ -219,7 +220,8 @@ fn imitation(stored: &[u8]) -> Bytes {
         forged[65..69].copy_from_slice(&time.to_be_bytes());
         crc32c::crc32c(&forged[21..])
     };
-    let (zero, mut basis) = (crc_with(0), Vec::new());
+    let zero = crc_with(0);
+    let mut basis = Vec::new();
     let reduce = |basis: &[(u32, u32)], start: (u32, u32)| {
         basis
             .iter()
@@ -240,7 +242,8 @@ fn a_duplicate_that_imitates_a_batch_with_a_ticket_does_not_hide_the_ticket() {
     let proxy = Replica::start(kafka, &offloading(&store.yaml()));
     let mut connection = Connection::open(proxy.bootstrap());
     let (producer_id, epoch) = init_producer_id(&kafka.bootstrap());
-    let (topic, value) = (kafka.topic("claims", 1, &[]), json(200_000, 1));
+    let topic = kafka.topic("claims", 1, &[]);
+    let value = json(200_000, 1);
     let sent = batch([Record::value(value.clone())]).codec(Codec::Gzip);
     send(
         &mut connection,

@@ -145,7 +145,8 @@ fn send(address: &str, topic: &Topic, record: Record) {
 fn read(address: &str, topic: &Topic, from: i64) -> Vec<(i64, Record)> {
     let end = admin::latest_offset(address, &topic.name, 0);
     let mut connection = Connection::open(address);
-    let (mut records, mut next) = (Vec::new(), from);
+    let mut records = Vec::new();
+    let mut next = from;
     eventually(HANG_TIMEOUT, "the end of the partition", || {
         if next >= end {
             return Some(());

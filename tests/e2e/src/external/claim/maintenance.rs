@@ -53,7 +53,8 @@ impl Deployment {
 
     /// Returns the JSON of the ticket at this offset of the main topic.
     fn ticket(&self, offset: i64) -> String {
-        let (name, offset) = (&self.main_topic().name, offset.to_string());
+        let name = &self.main_topic().name;
+        let offset = offset.to_string();
         let ran = self.claim(&["inspect", name, "0", &offset, "--output", "json"]);
         ran.json()["ticket"].to_string()
     }

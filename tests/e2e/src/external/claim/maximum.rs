@@ -32,8 +32,10 @@ fn with_cluster(kafka: &Kafka, yaml: &str) -> String {
 
 #[test]
 fn a_larger_value_is_refused_in_every_codec_and_the_advice_raises_the_key() {
-    let (kafka, folder) = (Kafka::shared(LATEST_KAFKA), Folder::new());
-    let (topic, sizegate) = (kafka.topic("maximum", 1, &[]), folder.start(kafka, MAXIMUM));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let folder = Folder::new();
+    let topic = kafka.topic("maximum", 1, &[]);
+    let sizegate = folder.start(kafka, MAXIMUM);
     let codecs = [
         Codec::None,
         Codec::Gzip,
@@ -109,7 +111,8 @@ fn a_larger_value_is_refused_in_every_codec_and_the_advice_raises_the_key() {
 
 #[test]
 fn the_maximum_holds_for_a_batch_that_would_be_forwarded_unopened() {
-    let (kafka, folder) = (Kafka::shared(LATEST_KAFKA), Folder::new());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let folder = Folder::new();
     let topic = kafka.topic("maximum", 1, &[]);
     let start = |offload: &str, more: &str| {
         Sizegate::start(
@@ -143,7 +146,8 @@ fn the_maximum_holds_for_a_batch_that_would_be_forwarded_unopened() {
 
 #[test]
 fn observe_mode_and_scan_report_a_refusal_and_a_family_member_is_exempt() {
-    let (kafka, folder) = (Kafka::shared(LATEST_KAFKA), Folder::new());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let folder = Folder::new();
     let topic = kafka.topic("maximum", 1, &[]);
     let member = kafka.create_topic(&format!("{}-dlt", topic.name), 1, 1, &[]);
     let family = format!(

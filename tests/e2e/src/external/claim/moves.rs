@@ -56,7 +56,8 @@ impl StoredTicket {
 
 /// Produces one batch, and retries after retriable errors. Returns the error code and message of the final response.
 fn send(address: String, topic: &Topic, records: Vec<Record>) -> (i16, String) {
-    let (mut connection, sent) = (Connection::open(address), batch(records).build());
+    let mut connection = Connection::open(address);
+    let sent = batch(records).build();
     eventually(HANG_TIMEOUT, "a final response", || {
         let response = connection
             .produce(9, -1, &[Part::new(topic, sent.clone())])
@@ -68,7 +69,8 @@ fn send(address: String, topic: &Topic, records: Vec<Record>) -> (i16, String) {
 
 /// Fetches until a response has a record at or after `offset`, and returns the first such record.
 fn first_from(proxy: &Sizegate, topic: &Topic, offset: i64) -> Received {
-    let (mut connection, mut next) = (Connection::open(proxy.bootstrap()), offset);
+    let mut connection = Connection::open(proxy.bootstrap());
+    let mut next = offset;
     eventually(HANG_TIMEOUT, "a record", || {
         let (received, position) = fetch(&mut connection, topic, next);
         next = position;

@@ -238,7 +238,8 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     // Read the topic with raw Fetch requests, and then with a real consumer. If the last offset delta were wrong, the real
     // consumer would fetch the same batch forever.
     let end = kafka.latest_offset(&topic.name, 0);
-    let (mut next, mut seen) = (0, BTreeMap::new());
+    let mut next = 0;
+    let mut seen = BTreeMap::new();
     eventually(HANG_TIMEOUT, "the end of the partition", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         (next == end).then_some(())
@@ -290,7 +291,8 @@ fn fetch_v3_closes_the_connection_for_an_offloaded_topic_and_works_for_others() 
     let kafka = Kafka::shared("3.9.1");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
-    let (claims, others) = (kafka.topic("claims", 1, &[]), kafka.topic("others", 1, &[]));
+    let claims = kafka.topic("claims", 1, &[]);
+    let others = kafka.topic("others", 1, &[]);
     produce(
         &sizegate,
         &claims,

@@ -21,7 +21,9 @@ fn the_tickets_of_two_encoders_share_an_object_for_consumers_and_commands() {
     let topic = deployment.create_topic("", 1, &[]);
     deployment.create_topic(".claim.missing", 1, &[]);
     deployment.rules = rule(&topic.name, "offload");
-    let (name, store, value) = (topic.name.as_str(), &deployment.store, text(1, 300_000));
+    let name = topic.name.as_str();
+    let store = &deployment.store;
+    let value = text(1, 300_000);
     let send = |address: &str, record| {
         let parts = [Part::new(&topic, batch([record]).codec(Codec::Lz4).build())];
         assert_eq!(Connection::open(address).produce(9, -1, &parts)[0].code, 0);
@@ -30,7 +32,8 @@ fn the_tickets_of_two_encoders_share_an_object_for_consumers_and_commands() {
     send(&proxy.bootstrap(), Record::value(value.clone()));
 
     // The signature does not cover `encSize`, so the second replica's ticket has the same header.
-    let (key, object) = (&store.keys()[0], zstd::encode_all(&value[..], 19).unwrap());
+    let key = &store.keys()[0];
+    let object = zstd::encode_all(&value[..], 19).unwrap();
     let mut ticket = deployment.json(&["inspect", name, "0", "0"], 0)["ticket"].take();
     assert_ne!(ticket["encSize"], object.len());
     ticket["encSize"] = object.len().into();

@@ -204,9 +204,11 @@ fn every_fetch_version_returns_the_produced_records_byte_for_byte() {
                 let fetched = without_brokers_own(&fetched[0]);
                 assert!(fetched == without_brokers_own(&sent), "{version}");
             } else {
-                let (fetched, sent) = (open(&fetched[0]), open(&sent));
+                let fetched = open(&fetched[0]);
+                let sent = open(&sent);
                 assert!(fetched.records() == sent.records(), "{version} {codec}");
-                let (fetched, sent) = (fetched.header(), sent.header());
+                let fetched = fetched.header();
+                let sent = sent.header();
                 assert_eq!(fetched.max_timestamp_ms, sent.max_timestamp_ms);
                 assert_eq!(fetched.last_offset_delta, sent.last_offset_delta);
             }
@@ -628,7 +630,8 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
         let mut connection = Connection::open(sizegate.bootstrap());
         std::thread::scope(|scope| {
             let from = next;
-            let (seen, topic) = (&mut seen, &topic);
+            let seen = &mut seen;
+            let topic = &topic;
             let reading = scope.spawn(move || {
                 let mut reached = from;
                 while reached < end {
@@ -742,7 +745,8 @@ fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_sessio
         assert_ne!(begun.session_id, 0);
         // Add the second topic with an incremental request, which does not list the first topic again.
         let mut more = ask(kafka.latest_offset(&topics[1].name, 0)).request(&topics[1]);
-        (more.session_id, more.session_epoch) = (begun.session_id, 1);
+        more.session_id = begun.session_id;
+        more.session_epoch = 1;
         assert_eq!(connection.ask(&more, version).error_code, 0);
         produce(&mut connection, 0);
         produce(&mut connection, 1);

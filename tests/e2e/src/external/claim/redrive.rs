@@ -209,11 +209,10 @@ fn lost_records_are_redriven_after_their_objects_are_restored_in_s3() {
 
 #[test]
 fn a_record_of_an_aborted_transaction_is_never_redriven() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
-    let (sizegate, topic) = (
-        Sizegate::start(kafka, &yaml(&store)),
-        kafka.topic("claims", 1, &[]),
-    );
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
+    let sizegate = Sizegate::start(kafka, &yaml(&store));
+    let topic = kafka.topic("claims", 1, &[]);
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
     let producer =
         Program::java("Transactions", LATEST_KAFKA).arg("bootstrap", sizegate.bootstrap());
@@ -238,10 +237,8 @@ fn a_record_of_an_aborted_transaction_is_never_redriven() {
         .run();
     lost.iter()
         .for_each(|(key, value)| story.store.put(key, value));
-    let (topic, before) = (
-        story.topic.name.as_str(),
-        kafka.latest_offset(&story.topic.name, 0),
-    );
+    let topic = story.topic.name.as_str();
+    let before = kafka.latest_offset(&story.topic.name, 0);
     let done = story.command(&[
         "redrive",
         topic,

@@ -85,7 +85,8 @@ fn a_fallback_topic_may_have_any_retention_but_must_not_be_compacted() {
 #[test]
 fn every_advised_retention_clears_the_check_and_the_alert() {
     let mut deployment = deploy();
-    let (main, proxy) = (deployment.stem.clone(), deployment.start());
+    let main = deployment.stem.clone();
+    let proxy = deployment.start();
     deployment.create_topic(".claim.missing", 1, &[]);
     let mut connection = Connection::open(proxy.bootstrap());
     let advised_days = |pattern: &str, text: &str| -> u64 {

@@ -37,7 +37,8 @@ fn produce(sizegate: &Sizegate, topic: &Topic, values: &[Vec<u8>]) {
 /// Fetches a topic by its id up to offset `end`, and returns the SHA-256 of each value by offset.
 fn read(sizegate: &Sizegate, topic: &Topic, end: i64) -> BTreeMap<i64, String> {
     let mut connection = Connection::open(sizegate.bootstrap());
-    let (mut next, mut seen) = (0, BTreeMap::new());
+    let mut next = 0;
+    let mut seen = BTreeMap::new();
     eventually(
         HANG_TIMEOUT,
         "the consumer reaches the end of the partition",
@@ -106,7 +107,8 @@ fn concurrent_consumers_cause_at_most_one_fallback_record_per_replica() {
         .collect();
     std::thread::scope(|scope| {
         for replica in replicas.iter().cycle().take(6) {
-            let (topic, expected) = (&topic, &expected);
+            let topic = &topic;
+            let expected = &expected;
             scope.spawn(move || assert_eq!(read(replica, topic, VALUES as i64), *expected));
         }
     });
@@ -145,7 +147,8 @@ fn a_lost_value_holds_a_compacted_topic_and_check_reports_the_risk() {
     let kept = fs::read(&object).unwrap();
     fs::remove_file(&object).unwrap();
     let mut connection = Connection::open(sizegate.bootstrap());
-    let (mut next, mut seen) = (0, BTreeMap::new());
+    let mut next = 0;
+    let mut seen = BTreeMap::new();
     eventually(HANG_TIMEOUT, "the partition is held", || {
         next = consume(&mut connection, &topic, next, 1, &mut seen)?;
         assert!(next <= 1);
@@ -217,7 +220,8 @@ fn on_missing_pass_delivers_the_ticket_and_on_corrupt_hold_blocks_the_partition(
     let kept = fs::read(&tampered).unwrap();
     fs::write(&tampered, "{\"tampered\":true}").unwrap();
     let mut connection = Connection::open(sizegate.bootstrap());
-    let (mut next, mut seen) = (0, BTreeMap::new());
+    let mut next = 0;
+    let mut seen = BTreeMap::new();
     eventually(
         HANG_TIMEOUT,
         "the partition is held at the last record",
@@ -452,7 +456,8 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
     // To simulate an outage, the store's path is linked to a file. Every read then fails with an error other than "not
     // found".
     let aside = Folder::new();
-    let (objects, file) = (aside.0.join("objects"), aside.0.join("file"));
+    let objects = aside.0.join("objects");
+    let file = aside.0.join("file");
     fs::write(&file, "not a folder").unwrap();
     fs::rename(&folder.0, &objects).unwrap();
     link(&folder, &objects);

@@ -22,7 +22,8 @@ const VALUE_BYTES: usize = 500;
 fn policy_of(yaml: &str) -> String {
     let section = Regex::new(r"^( *)(limits|rules|families):").unwrap();
     let indent_of = |line: &str| line.len() - line.trim_start().len();
-    let (mut policy, mut base) = (String::new(), None);
+    let mut policy = String::new();
+    let mut base = None;
     for line in yaml
         .lines()
         .map(|line| line.split(" #").next().unwrap().trim_end())
@@ -147,10 +148,8 @@ fn small_records_pass_every_published_policy_as_they_pass_a_direct_connection() 
         } else {
             ""
         };
-        let (sizegate, topic) = (
-            Sizegate::start(&kafka, &format!("{more}{policy}")),
-            topic_of(policy),
-        );
+        let sizegate = Sizegate::start(&kafka, &format!("{more}{policy}"));
+        let topic = topic_of(policy);
         assert_eq!(results(&sizegate.bootstrap(), &topic), direct, "{policy}");
         let largest = sizegate
             .metrics()

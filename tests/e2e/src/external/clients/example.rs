@@ -59,7 +59,8 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
         let member = &families["families"][0]["members"][0];
         (member["aligned"] == true).then_some(())
     });
-    let (direct, guarded) = (kafka.bootstrap(), sizegate.bootstrap());
+    let direct = kafka.bootstrap();
+    let guarded = sizegate.bootstrap();
     let stored = || kafka.latest_offset(EVENTS, 0);
     let large_requests = ("max.request.size", "16777216");
 

@@ -190,7 +190,8 @@ fn diverting_moves_the_oversized_record_of_a_batch_to_the_side_topic() {
 
 #[test]
 fn the_claim_check_stores_a_large_value_in_a_folder_and_returns_it_to_a_consumer() {
-    let (store, topic) = (Store::folder(), kafka().topic("claims", 1, &[]));
+    let store = Store::folder();
+    let topic = kafka().topic("claims", 1, &[]);
     let mut proxy = Replica::start(kafka(), &offloading(&store.yaml()));
     let sizes = [100, 2_000_000];
     let output = producer(&proxy, &topic, &sizes)
@@ -230,7 +231,8 @@ fn limits_apply_over_tls_with_sasl_and_a_wrong_password_is_rejected() {
         ..KafkaOptions::default()
     };
     let kafka = Kafka::start(LATEST_KAFKA, options);
-    let (topic, certs) = (kafka.topic("java", 1, &[]), kafka.certs());
+    let topic = kafka.topic("java", 1, &[]);
+    let certs = kafka.certs();
     let (user, password) = SCRAM_512_USER;
     let proxy = Sizegate::builder(&kafka.sasl_tls_bootstrap())
         .cluster(&format!("tls: {{ca_file: {}}}", certs.ca().display()))

@@ -261,8 +261,10 @@ fn clients_that_give_up_on_a_batch_continue_after_it() {
 
 #[test]
 fn the_count_of_franz_gos_lost_records_is_marked_as_a_lower_bound() {
-    let (kafka, store) = (Kafka::shared(VERSION), Store::folder());
-    let (sizegate, topic) = (proxy(&store), kafka.topic("reject", 1, &[]).name);
+    let kafka = Kafka::shared(VERSION);
+    let store = Store::folder();
+    let sizegate = proxy(&store);
+    let topic = kafka.topic("reject", 1, &[]).name;
     let program = program("franz-go")
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic);
@@ -319,9 +321,12 @@ fn java_loses_only_the_records_that_fill_a_batch_of_their_own() {
 /// Sends the requests itself, because a real producer does not reliably have a later batch in flight when a refusal arrives.
 #[test]
 fn later_batches_wait_only_for_a_batch_that_will_be_split() {
-    let (kafka, store) = (Kafka::shared(VERSION), Store::folder());
+    let kafka = Kafka::shared(VERSION);
+    let store = Store::folder();
     let sizegate = proxy(&store);
-    let (mixed, large, small) = (&[10, 5_000][..], &[5_000][..], &[10][..]);
+    let mixed = &[10, 5_000][..];
+    let large = &[5_000][..];
+    let small = &[10][..];
     // Each step has an epoch, a sequence number, the sizes of the values and the expected error code.
     for (software, steps) in [
         (

@@ -179,7 +179,8 @@ fn connect_copies_a_file_through_a_topic_into_another_file() {
     let worker = Program::connect_worker("4.3.0");
     let dir = worker.dir().to_path_buf();
     let lines: Vec<String> = (0..100).map(|n| format!("line {n}")).collect();
-    let (source, sink) = (dir.join("in.txt"), dir.join("out.txt"));
+    let source = dir.join("in.txt");
+    let sink = dir.join("out.txt");
     std::fs::write(&source, lines.join("\n") + "\n").unwrap();
     let strings = "org.apache.kafka.connect.storage.StringConverter";
     let config = worker_properties(&dir, &sizegate.bootstrap(), strings, 0);
@@ -314,7 +315,8 @@ fn every_broker_has_its_own_proxy_address_in_metadata_and_in_leader_hints() {
 
     let mut hinted = 0;
     for partition in &metadata.topics[0].partitions {
-        let (index, leader) = (partition.partition_index, partition.leader_id.0);
+        let index = partition.partition_index;
+        let leader = partition.leader_id.0;
         for &id in &ids {
             let mut connection = Connection::open(sizegate.node(id));
             let part = Part::at(&topic, index, batch_of_bytes(200).build());
@@ -438,7 +440,8 @@ fn identically_configured_proxies_advertise_the_same_hosts_and_port_offsets() {
             })
             .collect::<Vec<_>>()
     };
-    let (one, two) = (Sizegate::start(kafka, ""), Sizegate::start(kafka, ""));
+    let one = Sizegate::start(kafka, "");
+    let two = Sizegate::start(kafka, "");
     assert_eq!(brokers(&one), brokers(&two));
     assert_eq!(brokers(&one), [(1, "127.0.0.1".to_string(), 1)]);
 }

@@ -7,10 +7,8 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, eventually};
 #[test]
 fn default_kafka_go_loses_only_the_batches_with_an_oversized_record() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (by_rule, by_topic) = (
-        ("max.message.bytes", "1000000"),
-        ("max.message.bytes", "65536"),
-    );
+    let by_rule = ("max.message.bytes", "1000000");
+    let by_topic = ("max.message.bytes", "65536");
     for (config, rules) in [(by_rule, "limits: {record_bytes: 64KiB}"), (by_topic, "")] {
         let topic = kafka.topic("kafka-go", 1, &[config]);
         let sizegate = Sizegate::start(kafka, &format!("memory: {{limit: 128MiB}}\n{rules}"));

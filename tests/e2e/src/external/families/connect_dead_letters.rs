@@ -277,7 +277,8 @@ fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
 /// their records for longer than the store keeps objects.
 #[test]
 fn a_dead_letter_topic_of_thirty_days_receives_the_dead_letters_of_offloaded_values() {
-    let (kafka, store) = (Kafka::shared(VERSION), Store::folder());
+    let kafka = Kafka::shared(VERSION);
+    let store = Store::folder();
     let [declared, detected] = ["declared", "detected"].map(|stem| Pair::new(kafka, stem));
     for pair in [&declared, &detected] {
         kafka.alter_topic_config(&pair.dead.name, &[("retention.ms", Some("2592000000"))]);

@@ -93,7 +93,8 @@ fn spring_creates_its_topics_on_its_first_start() {
 
 #[test]
 fn the_advice_for_an_offloading_family_lets_spring_write_a_large_dead_letter() {
-    let (kafka, store) = (Kafka::shared(VERSION), Store::folder());
+    let kafka = Kafka::shared(VERSION);
+    let store = Store::folder();
     let main = kafka.topic("offloaded", 1, &[]);
     kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, &[]);
     let rule = format!(
@@ -137,10 +138,8 @@ fn the_advice_for_an_offloading_family_lets_spring_write_a_large_dead_letter() {
 fn members_count_as_soon_as_they_are_created_or_declared() {
     let kafka = Kafka::shared(VERSION);
     let large = [("max.message.bytes", "5000000")];
-    let (created, declared) = (
-        kafka.topic("created", 1, &large),
-        kafka.topic("declared", 1, &large),
-    );
+    let created = kafka.topic("created", 1, &large);
+    let declared = kafka.topic("declared", 1, &large);
     let family = |main: &Topic| documented_family(&main.name).replace("1MiB", "none");
 
     let sizegate = Sizegate::start(kafka, &family(&created));

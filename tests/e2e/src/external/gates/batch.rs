@@ -67,7 +67,8 @@ fn a_batch_one_byte_over_is_refused_and_its_neighbours_are_stored_byte_for_byte(
         format!("rules: [{{name: small, topics: ['gate-*'], limits: {{batch_bytes: {LIMIT}}}}}]");
     let sizegate = Sizegate::start(kafka, &yaml);
     let keep = [("retention.ms", "-1")];
-    let (gated, free) = (kafka.topic("gate", 4, &keep), kafka.topic("free", 2, &keep));
+    let gated = kafka.topic("gate", 4, &keep);
+    let free = kafka.topic("free", 2, &keep);
     let mut expected: Vec<Vec<Vec<u8>>> = vec![Vec::new(); 3];
     for version in VERSIONS {
         for acks in [-1, 1, 0] {
@@ -226,10 +227,8 @@ fn observing_refuses_nothing_and_counts_what_would_be_refused() {
                  - {name: strict, topics: ['strict-*'], limits: {batch_bytes: 3000}}\n";
     let by_action = Sizegate::start(kafka, rules);
     let by_mode = Sizegate::start(kafka, &format!("mode: observe\n{rules}"));
-    let (watched, strict) = (
-        kafka.topic("watched", 1, &[]),
-        kafka.topic("strict", 1, &[]),
-    );
+    let watched = kafka.topic("watched", 1, &[]);
+    let strict = kafka.topic("strict", 1, &[]);
     for version in VERSIONS {
         let mut connection = Connection::open(by_action.bootstrap());
         assert_eq!(

@@ -89,7 +89,8 @@ fn a_batch_above_the_threshold_must_use_an_allowed_codec() {
 fn the_neighbours_of_a_refused_batch_are_stored_with_and_without_acks() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, &rule(""));
-    let (governed, free) = (kafka.topic("codec", 3, &[]), kafka.topic("free", 1, &[]));
+    let governed = kafka.topic("codec", 3, &[]);
+    let free = kafka.topic("free", 1, &[]);
     let large = || of_bytes(3 * ABOVE, Codec::None).build();
     let parts = [
         Part::at(&governed, 0, of_bytes(3 * ABOVE, Codec::Zstd).build()),

@@ -108,7 +108,8 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
         );
 
         let key = |record: &Value| record["key"].as_str().unwrap().parse::<i64>().unwrap();
-        let (rest, copies) = (stored(kafka, &main), stored(kafka, &side));
+        let rest = stored(kafka, &main);
+        let copies = stored(kafka, &side);
         let expected: Vec<i64> = (0..200).filter(|index| index % 100 != 7).collect();
         assert_eq!(rest.iter().map(key).collect::<Vec<_>>(), expected);
         assert_eq!(copies.iter().map(key).collect::<Vec<_>>(), [7, 107]);

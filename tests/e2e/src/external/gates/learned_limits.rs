@@ -75,7 +75,9 @@ fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() 
         let changes = std::thread::scope(|scope| {
             let is_over = OverWhenDropped(&is_over);
             for (version, seen) in &producers {
-                let (sizegate, topic, is_over) = (&sizegate, &topic, is_over.0);
+                let sizegate = &sizegate;
+                let topic = &topic;
+                let is_over = is_over.0;
                 scope.spawn(move || keep_producing(sizegate, *version, topic, seen, is_over));
             }
             let mut changes = Vec::new();
@@ -184,10 +186,8 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
         // Use a dedicated broker, because changing its default would affect other tests.
         let kafka = Kafka::start(version, KafkaOptions::default());
         let sizegate = Sizegate::start(&kafka, "");
-        let (inherits, own) = (
-            kafka.topic("inherits", 1, &[]),
-            kafka.topic("own", 1, &[("max.message.bytes", "6000")]),
-        );
+        let inherits = kafka.topic("inherits", 1, &[]);
+        let own = kafka.topic("own", 1, &[("max.message.bytes", "6000")]);
         let mut connection = Connection::open(sizegate.bootstrap());
         assert!(
             text(&produce(&mut connection, 8, &inherits, 1_048_589))
@@ -249,7 +249,8 @@ fn the_leaders_default_limit_applies_when_brokers_have_different_defaults() {
     }
     std::thread::scope(|scope| {
         for (partition, leader) in leaders {
-            let (sizegate, topic) = (&sizegate, &topic);
+            let sizegate = &sizegate;
+            let topic = &topic;
             scope.spawn(move || {
                 let mut connection = Connection::open(sizegate.node(leader));
                 for n in 0..60 {

@@ -145,7 +145,8 @@ fn without_a_rule_message_sets_get_the_same_result_as_at_the_broker() {
     let mut direct = Connection::open(kafka.bootstrap());
     let mut through = Connection::open(sizegate.bootstrap());
     for magic in 0..=1 {
-        let (direct_topic, through_topic) = (topic(), topic());
+        let direct_topic = topic();
+        let through_topic = topic();
         for (at, set) in sets(magic).into_iter().enumerate() {
             let version = at as i16 % 3;
             let set = [set];
@@ -351,7 +352,8 @@ fn a_record_limit_refuses_undecodable_messages_but_leaves_bad_checksums_to_the_b
         "rules: [{name: r, topics: ['deep-*'], limits: {record_bytes: 1000}}]",
     );
     let mut connection = Connection::open(sizegate.bootstrap());
-    let (deep, free) = (kafka.topic("deep", 4, &[]), kafka.topic("free", 4, &[]));
+    let deep = kafka.topic("deep", 4, &[]);
+    let free = kafka.topic("free", 4, &[]);
     let rubbish = message(1, Codec::Gzip, None, b"not gzip at all");
     let nested = wrapper(
         1,
@@ -424,7 +426,8 @@ fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connectio
 
 #[test]
 fn no_action_is_advised_for_a_message_set() {
-    let (kafka, store) = (Kafka::shared(KAFKA), Store::folder());
+    let kafka = Kafka::shared(KAFKA);
+    let store = Store::folder();
     let mut messages = vec![message_of_bytes(1, 200); 40];
     messages.insert(20, message_of_bytes(1, 300_000));
     for action in ["reject", "offload"] {

@@ -252,7 +252,8 @@ fn the_codec_gate_never_counts_a_batch_as_near_its_limit() {
 
 #[test]
 fn under_an_offloading_rule_only_keys_and_headers_are_near_a_record_limit() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let gates = ["record", "estimate", "value", "key", "headers"];
     let topics = gates.map(|gate| kafka.topic(gate, 1, &[]));
     let rules = gates.iter().zip(&topics).map(|(gate, topic)| {

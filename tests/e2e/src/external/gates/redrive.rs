@@ -209,10 +209,8 @@ fn list_without_a_topic_covers_every_topic_that_a_rule_diverts() {
         main: kafka.topic("origin", 2, &[]),
         side: kafka.topic("side", 1, &KEPT),
     };
-    let (prefix, proxy) = (
-        topics.main.name.clone(),
-        Sizegate::start(&kafka, &topics.rules(LOW)),
-    );
+    let prefix = topics.main.name.clone();
+    let proxy = Sizegate::start(&kafka, &topics.rules(LOW));
     let list = |topics: &Topics, pattern: &str| {
         let rules = topics.rules(LOW).replace("origin*", pattern);
         let yaml = format!(

@@ -36,7 +36,8 @@ fn every_client_shows_why_a_config_was_not_set() {
         ("sarama", Program::go("saramaadmin"), "create set replace"),
     ];
     for (client, program, verbs) in clients {
-        let (topic, other) = (unique("gov"), unique("gov"));
+        let topic = unique("gov");
+        let other = unique("gov");
         let step = |verb: &str, topic: &str, bytes: u32| {
             format!("{verb}:{topic}:max.message.bytes:{bytes}")
         };
@@ -73,7 +74,8 @@ fn every_client_shows_why_a_config_was_not_set() {
 fn the_terraform_provider_shows_the_refusal_on_update_but_only_the_code_on_create() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, RULE);
-    let (topic, other) = (unique("gov"), unique("gov"));
+    let topic = unique("gov");
+    let other = unique("gov");
     let step = |verb: &str, topic: &str, bytes: u32| {
         format!("terraform-{verb}:{topic}:max.message.bytes:{bytes}")
     };
@@ -122,10 +124,8 @@ fn kafkas_own_tools_show_why_a_config_was_not_set() {
             String::from_utf8_lossy(&said).into_owned(),
         )
     };
-    let (topics, configs) = (
-        "org.apache.kafka.tools.TopicCommand",
-        "org.apache.kafka.tools.ConfigCommand",
-    );
+    let topics = "org.apache.kafka.tools.TopicCommand";
+    let configs = "org.apache.kafka.tools.ConfigCommand";
     let topic = unique("gov");
     let create = |bytes: &str| {
         tool(

@@ -285,7 +285,8 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
 fn an_override_outside_the_bounds_may_be_repeated_but_not_changed() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let sizegate = Sizegate::start(kafka, RULE);
-    let (max, retention) = ("max.message.bytes", "retention.ms");
+    let max = "max.message.bytes";
+    let retention = "retention.ms";
     let topic = kafka.topic("gov", 1, &[(max, "20000000")]).name;
     let mut connection = Connection::open(sizegate.bootstrap());
     // Like Terraform's Kafka provider, send all overrides in each request, including the unchanged ones.

@@ -39,7 +39,8 @@ fn get(sizegate: &Sizegate, path: &str, token: Option<&str>) -> Reply {
 
 /// Writes a token file with a trailing newline, as `echo` does. Replaces an existing file atomically, as the kubelet does.
 fn write_token(dir: &Path, name: &str, token: &str) -> PathBuf {
-    let (file, next) = (dir.join(name), dir.join("next"));
+    let file = dir.join(name);
+    let next = dir.join("next");
     std::fs::write(&next, format!("{token}\n")).unwrap();
     std::fs::rename(next, &file).unwrap();
     file

@@ -97,7 +97,8 @@ fn audit(yaml: &str, is_right: fn([u64; 3], [u64; 3]) -> bool) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, make::text(1, 14_000_000)).unwrap();
-    let (random, mut wrong) = (&mut Random(1), Vec::new());
+    let random = &mut Random(1);
+    let mut wrong = Vec::new();
     for memory in ["", "memory: {limit: 128MiB}"] {
         let mut audits = Vec::new();
         for client in ["java", "librdkafka"] {

@@ -106,10 +106,8 @@ fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
             for (topic, bytes) in [(&topic, 21_070), (&large, 1_070 + LARGE)] {
                 let topics = [(topic.clone(), vec![partition_request(0, 0, ENOUGH.0)])];
                 let request = fetch_request(&topics, ENOUGH.1);
-                let (ours, theirs) = (
-                    connection.ask(&request, version),
-                    direct.ask(&request, version),
-                );
+                let ours = connection.ask(&request, version);
+                let theirs = direct.ask(&request, version);
                 assert_eq!(ours, theirs, "v{version}");
                 assert_eq!(served(&ours), bytes);
             }

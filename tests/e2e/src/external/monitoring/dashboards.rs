@@ -325,7 +325,8 @@ fn assert_bars_are_named_by_labels_of_their_queries(
 /// Lists the rules that do not reflect the injected faults. Every rule must evaluate, every recorded series must have data,
 /// and the faults must raise their alerts. Panics if an outage alert fires.
 fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
-    let (recording, alerts) = (prometheus.rules("record"), prometheus.rules("alert"));
+    let recording = prometheus.rules("record");
+    let alerts = prometheus.rules("alert");
     assert!(!recording.is_empty() && alerts.len() > 10);
     let name = |rule: &Value| rule["name"].as_str().unwrap().to_owned();
     let mut lacking: Vec<String> = recording

@@ -55,7 +55,8 @@ fn part(topic: &Topic, partition: i32, bytes: usize) -> Part {
 
 #[test]
 fn each_request_has_one_line_with_its_sizes_and_verdicts_however_it_is_forwarded() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let [plain, small, logs, scans] =
         ["plain", "small", "logs", "scans"].map(|stem| kafka.topic(stem, 2, &[]));
     kafka.create_topic(&format!("{}.oversized", logs.name), 1, 1, &[]);
@@ -95,7 +96,8 @@ fn each_request_has_one_line_with_its_sizes_and_verdicts_however_it_is_forwarded
         ),
     ];
     let mut connection = Connection::open(proxy.node(1));
-    let (client, mut expected) = (address(&connection), Vec::new());
+    let client = address(&connection);
+    let mut expected = Vec::new();
     let mut exchange = |bytes: Vec<u8>, has_response: bool, mut line: Value| {
         connection.send_bytes(&bytes);
         line["correlation_id"] = expected.len().into();

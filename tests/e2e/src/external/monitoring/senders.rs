@@ -33,7 +33,8 @@ fn senders(sizegate: &Sizegate, topic: &Topic, more: &str) -> Value {
 
 #[test]
 fn the_size_is_the_records_as_sent_whatever_happens_to_it() {
-    let (kafka, folder) = (Kafka::shared(LATEST_KAFKA), Folder::new());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let folder = Folder::new();
     let [plain, refused, diverted, offloaded] =
         ["plain", "refused", "diverted", "offloaded"].map(|stem| kafka.topic(stem, 1, &[]));
     kafka.create_topic(&format!("{}.oversized", diverted.name), 1, 1, &[]);

@@ -49,7 +49,8 @@ impl Fleet {
         // cannot distinguish a probe from a control plane request, so track the connections instead.
         let logged_in = Arc::new(Mutex::new(BTreeSet::new()));
         let script = |logs_in: bool| {
-            let (live, logged_in) = (Arc::clone(live), Arc::clone(&logged_in));
+            let live = Arc::clone(live);
+            let logged_in = Arc::clone(&logged_in);
             move |request: &Request, _: &scripted::Cluster| {
                 let mut logged_in = logged_in.lock().unwrap();
                 logged_in.extend(logs_in.then_some(request.connection));
@@ -183,7 +184,8 @@ fn a_connection_is_closed_when_its_port_is_reassigned_to_another_broker() {
 fn a_replacement_broker_gets_the_port_even_on_a_replica_that_served_no_metadata() {
     for serves_control_plane in [true, false] {
         let mut fleet = Fleet::start(&[1001, 1002], serves_control_plane);
-        let (told, other) = (fleet.replica(), fleet.replica());
+        let told = fleet.replica();
+        let other = fleet.replica();
         assert_eq!(advertised(&told), [(1001, Some(1)), (1002, Some(2))]);
         wait_until_port_leads_to(&other, 1, 1001);
 

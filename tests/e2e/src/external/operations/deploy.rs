@@ -76,7 +76,8 @@ fn balance(port: u16, to: &'static [&'static str]) {
             let upstream = (0..to.len())
                 .find_map(|n| TcpStream::connect((to[(first + n) % to.len()], port)).ok());
             let Some(upstream) = upstream else { continue };
-            let (from, back) = (client.try_clone().unwrap(), upstream.try_clone().unwrap());
+            let from = client.try_clone().unwrap();
+            let back = upstream.try_clone().unwrap();
             std::thread::spawn(move || carry(from, upstream));
             std::thread::spawn(move || carry(back, client));
         }

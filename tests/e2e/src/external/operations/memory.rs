@@ -109,7 +109,8 @@ fn a_request_above_the_budget_is_still_streamed() {
 
 #[test]
 fn two_hundred_consumers_of_an_offloading_topic_are_all_served_within_the_limit() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), S3::start());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = S3::start();
     let topic = kafka.topic("consumers", 8, &[("retention.ms", "3600000")]);
     let yaml = format!(
         "memory: {{limit: 256MiB}}\nrules:\n{}",
@@ -121,7 +122,8 @@ fn two_hundred_consumers_of_an_offloading_topic_are_all_served_within_the_limit(
         .map(|partition| Part::at(&topic, partition, stored.clone()))
         .collect();
     Connection::open(proxy.bootstrap()).produce(9, -1, &parts);
-    let (address, request) = (&proxy.bootstrap(), &fetch(&topic, 8, 0));
+    let address = &proxy.bootstrap();
+    let request = &fetch(&topic, 8, 0);
     std::thread::scope(|scope| {
         for _ in 0..200 {
             scope.spawn(|| {
@@ -139,7 +141,8 @@ fn two_hundred_consumers_of_an_offloading_topic_are_all_served_within_the_limit(
 
 #[test]
 fn retries_finish_an_offload_that_takes_longer_than_the_request_timeout() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), S3::start());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = S3::start();
     let topic = kafka.topic("slow-store", 1, &[("retention.ms", "3600000")]);
     let proxy = Sizegate::start(
         kafka,

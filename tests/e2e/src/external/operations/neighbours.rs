@@ -71,7 +71,8 @@ fn set_quota(kafka: &Kafka, client_id: &str, bytes_per_second: f64) {
 #[test]
 fn slow_uploads_do_not_delay_a_local_producer() {
     compare("slow uploads", |kafka, address, check| {
-        let (slow, own) = (kafka.topic("slow", 60, &[]), kafka.topic("own", 4, &[]));
+        let slow = kafka.topic("slow", 60, &[]);
+        let own = kafka.topic("own", 4, &[]);
         let request = request(&slow, 60, "slow");
         let mut uploads: Vec<_> = (0..NEIGHBOURS).map(|_| Connection::open(address)).collect();
         let (start, rest) = request.split_at(100_000);
@@ -103,7 +104,8 @@ fn slow_uploads_do_not_delay_a_local_producer() {
 #[test]
 fn a_throttled_tenant_delays_nobody_else_and_is_not_disconnected() {
     compare("throttled tenant", |kafka, address, check| {
-        let (topic, own) = (kafka.topic("tenant", 5, &[]), kafka.topic("own", 4, &[]));
+        let topic = kafka.topic("tenant", 5, &[]);
+        let own = kafka.topic("own", 4, &[]);
         let client_id = unique("tenant");
         set_quota(kafka, &client_id, 100_000.0);
         let request = request(&topic, 5, &client_id);
@@ -119,7 +121,8 @@ fn a_throttled_tenant_delays_nobody_else_and_is_not_disconnected() {
             for tenant in &tenants {
                 let mut stream = tenant.stream().try_clone().unwrap();
                 stream.set_write_timeout(Some(HANG_TIMEOUT)).unwrap();
-                let (request, started) = (&request, &started);
+                let request = &request;
+                let started = &started;
                 scope.spawn(move || {
                     let sent = stream.write_all(request);
                     started.wait();
@@ -144,7 +147,8 @@ fn a_throttled_tenant_delays_nobody_else_and_is_not_disconnected() {
 fn a_restart_duplicates_no_record_of_a_pipelining_producer() {
     const RECORDS: u64 = 2_500;
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (topic, client_id) = (kafka.topic("restart", 1, &[]), unique("pipelining"));
+    let topic = kafka.topic("restart", 1, &[]);
+    let client_id = unique("pipelining");
     set_quota(kafka, &client_id, 1_000_000.0);
     let file = new_dir("restart").join("sizegate.yaml");
     std::fs::write(&file, "memory: {limit: none}\n").unwrap();

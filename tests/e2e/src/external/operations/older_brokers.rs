@@ -49,7 +49,8 @@ const OLDEST: Versions = &[
 ];
 
 fn works_with(versions: Versions) {
-    let (produce, fetch) = (versions[0].1, versions[1].1);
+    let produce = versions[0].1;
+    let fetch = versions[1].1;
     let relay = OldBrokers::start(&[sasl_address(1), sasl_address(2)], versions);
     let (topic, leader) = topic_and_leader("old", &[]);
     let (small, small_leader) = topic_and_leader("old-small", &[("max.message.bytes", "2000")]);

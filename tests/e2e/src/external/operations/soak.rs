@@ -304,7 +304,8 @@ impl World {
     /// Measures the proxies for the duration of the run, and prints the progress every minute.
     fn watch(&self) -> [Usage; 2] {
         let mut usage = [Usage::default(), Usage::default()];
-        let (started, mut minutes) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut minutes = 0;
         while started.elapsed() < self.duration && !self.is_over() {
             for (proxy, usage) in self.proxies.iter().zip(&mut usage) {
                 usage.sample(lock(proxy).process());
@@ -338,7 +339,8 @@ impl World {
             text
         };
         // Wait until the offsets stop changing, because a producer with `acks=0` exits before its last records are stored.
-        let (mut earlier, mut text) = (String::new(), ends());
+        let mut earlier = String::new();
+        let mut text = ends();
         while text != earlier {
             std::thread::sleep(Duration::from_secs(3));
             earlier = std::mem::replace(&mut text, ends());

@@ -50,7 +50,8 @@ impl Topic {
 
     /// Waits until the consumer has read the whole topic.
     fn catch_up(&mut self, broker: &str) {
-        let (topic, consumer) = (&self.traffic.topic, self.consumer.as_ref().unwrap());
+        let topic = &self.traffic.topic;
+        let consumer = self.consumer.as_ref().unwrap();
         let end = admin::latest_offset(broker, topic, 0) as usize;
         eventually(
             HANG_TIMEOUT,
@@ -183,7 +184,9 @@ impl Applications {
                 .partition(|traffic| own_topics.is_none_or(|own| own.contains(&traffic.topic)));
             [(*client, settings, changed), (*client, "", others)]
         });
-        let (round, endpoint, dir) = (self.rounds, &self.endpoint, &self.dir);
+        let round = self.rounds;
+        let endpoint = &self.endpoint;
+        let dir = &self.dir;
         std::thread::scope(|scope| {
             let start = |(client, settings, topics): (Client, _, Vec<&Traffic>)| {
                 let (text, records) = backlog::build(round, client, &topics);

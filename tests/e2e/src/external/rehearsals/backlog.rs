@@ -85,7 +85,8 @@ pub struct Sent {
 
 /// Builds a backlog that interleaves the traffic of all `topics`. Returns the content of the file, and the records in it.
 pub fn build(round: usize, client: Client, topics: &[&Traffic]) -> (String, Vec<Sent>) {
-    let (mut file, mut records) = (String::new(), Vec::new());
+    let mut file = String::new();
+    let mut records = Vec::new();
     let longest = topics.iter().map(|traffic| traffic.burst_records).max();
     for burst in 0..2 {
         if burst == 1 {

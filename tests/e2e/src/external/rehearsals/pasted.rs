@@ -117,7 +117,8 @@ impl Case {
 }
 
 fn follow_the_answer(client: Client) {
-    let (case, bucket) = (Case::new(client), Bucket::new(Server::S3sFs));
+    let case = Case::new(client);
+    let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let mut rule = json!({
         "name": "scans", "topics": [case.topic.name], "limits": {"record_bytes": "64KiB", "uncompressed_bytes": "2MiB"},
@@ -148,9 +149,11 @@ fn follow_the_answer(client: Client) {
             .filter(|object| !is_marker(&object.key))
             .count()
     };
-    let (first, objects) = (case.kafka.latest_offset(&case.topic.name, 0), values());
+    let first = case.kafka.latest_offset(&case.topic.name, 0);
+    let objects = values();
     link.set(Condition::Throttled(LARGE_BYTES as u64 / UPLOAD.as_secs()));
-    let (large, start) = (random(LARGE_BYTES, 2), Instant::now());
+    let large = random(LARGE_BYTES, 2);
+    let start = Instant::now();
     let settings = raised(client).to_owned() + producer["paste"].as_str().unwrap();
     assert!(
         case.send(&sizegate, &settings, Some(&large)),
@@ -198,7 +201,8 @@ fn a_refusal_by_the_broker_or_with_the_rules_own_remedy_gives_the_same_advice() 
             "for that topic alone. Ask the platform team.",
         ),
     ] {
-        let (case, store) = (Case::new(Client::Sarama), Store::folder());
+        let case = Case::new(Client::Sarama);
+        let store = Store::folder();
         let rule = json!({
             "name": "scans", "topics": [case.topic.name], "limits": {"batch_bytes": limit}, "action": "offload",
             "remedy": "Ask the platform team.",

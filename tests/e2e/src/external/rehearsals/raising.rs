@@ -42,7 +42,8 @@ impl Setup {
     fn new(client: Client) -> Self {
         let kafka = Kafka::shared(LATEST_KAFKA);
         let create = |stem| kafka.topic(stem, 1, &[("retention.ms", "604800000")]).name;
-        let (topic, other_topic) = (create("large"), create("other"));
+        let topic = create("large");
+        let other_topic = create("other");
         let rule = json!({
             "name": "shared", "topics": [topic, other_topic], "limits": {"uncompressed_bytes": "1MiB"},
             "action": "offload", "offload": {"above": "64KiB"},
@@ -252,7 +253,8 @@ fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
     const VALUE_BYTES: usize = LARGE_BYTES;
     /// The upload duration. It exceeds the clients' default timeouts, which are at most ten seconds.
     const UPLOAD_SECONDS: usize = 13;
-    let (kafka, bucket) = (Kafka::shared(LATEST_KAFKA), Bucket::new(Server::S3sFs));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let bucket = Bucket::new(Server::S3sFs);
     let topic = kafka
         .topic("slow", 1, &[("retention.ms", "604800000")])
         .name;
@@ -261,7 +263,8 @@ fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
         "claim_check:\n{store}  keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]\n\
          rules: [{{name: slow, topics: [{topic}], action: offload}}]"
     );
-    let (sizegate, dir) = (Sizegate::start(kafka, &yaml), new_dir("slow"));
+    let sizegate = Sizegate::start(kafka, &yaml);
+    let dir = new_dir("slow");
     link.set(Condition::Throttled(
         (GO_CLIENTS.len() * VALUE_BYTES / UPLOAD_SECONDS) as u64,
     ));
@@ -277,7 +280,8 @@ fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
             .into_iter()
             .zip(["kgo.", "config.Producer", "writer."]);
         let running = Vec::from_iter(clients.map(|((client, name), words)| {
-            let (file, to) = (dir.join(name), endpoint(&sizegate));
+            let file = dir.join(name);
+            let to = endpoint(&sizegate);
             scope.spawn(move || {
                 (!client.send(&to, &guide().block(words), &file).is_empty()).then_some(name)
             })

@@ -67,7 +67,8 @@ impl Reader {
     /// Starts the broker and the applications, and checks that no record is lost without sizegate. Creates two topics:
     /// [`UNMATCHED`], and the topic named in `traffic`. `configs` applies only to the latter.
     pub fn new(has_tls: bool, traffic: Traffic, configs: &[(&str, &str)]) -> Self {
-        let (firewall, dir) = (Firewall::start(), new_dir("reader"));
+        let firewall = Firewall::start();
+        let dir = new_dir("reader");
         let kafka = start_kafka(&firewall, has_tls);
         let certs = kafka.certs();
         let files = [
@@ -89,10 +90,8 @@ impl Reader {
         };
         fs::write(dir.join("kcat.conf"), endpoint.librdkafka_login()).unwrap();
         let first_port = ports::free_ports(12);
-        let (proxy, admin) = (
-            format!("127.0.0.1:{first_port}"),
-            format!("127.0.0.1:{}", first_port + 11),
-        );
+        let proxy = format!("127.0.0.1:{first_port}");
+        let admin = format!("127.0.0.1:{}", first_port + 11);
         let terminal = Terminal {
             replacements: vec![
                 ("localhost:9092", kafka.bootstrap()),

@@ -50,7 +50,8 @@ impl Site {
     }
 
     fn without_fallback_topic(kafka: &Kafka, grace: &str) -> Self {
-        let (topic, bucket) = (kafka.topic("claims", 1, &WEEK), Bucket::new(Server::Moto));
+        let topic = kafka.topic("claims", 1, &WEEK);
+        let bucket = Bucket::new(Server::Moto);
         let yaml = offloading(&bucket.yaml()).replace("grace: 1s", &format!("grace: {grace}"));
         let dir = new_dir("restoring");
         fs::write(dir.join("sizegate.yaml"), cluster(kafka) + &yaml).unwrap();

@@ -83,7 +83,9 @@ fn an_idempotent_producers_records_must_arrive_once_and_in_order() {
         lines.iter().for_each(|line| ledger.receive(line));
         ledger.out_of_sequence
     };
-    let (first, diverted, last) = ("1-Java-0 1000", "1-Java-1 300000", "1-Java-2 1000");
+    let first = "1-Java-0 1000";
+    let diverted = "1-Java-1 300000";
+    let last = "1-Java-2 1000";
     assert_eq!(
         faults(&[first, "placeholder 12", last, "2-Java-0 1000", diverted]),
         []

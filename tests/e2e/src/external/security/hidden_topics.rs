@@ -70,7 +70,8 @@ fn a_replica_that_has_not_seen_a_hidden_topics_metadata_serves_it_by_id() {
         MESSAGE_TOO_LARGE
     );
 
-    let (scans, value) = (found_through(&first, &scans), random(200_000, 1));
+    let scans = found_through(&first, &scans);
+    let value = random(200_000, 1);
     let stored = logged_in(&first.node(1)).produce(BY_ID, -1, &record(&scans, &value));
     assert_eq!(stored[0].code, 0);
     assert!(consume(&mut connection, &scans, BY_ID) == [value]);

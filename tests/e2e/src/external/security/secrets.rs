@@ -29,14 +29,15 @@ fn get(address: SocketAddr, path: &str, token: &str) -> String {
 #[test]
 fn logs_and_admin_responses_show_no_secret_after_any_reload() {
     let mut secrets = Secrets::new();
-    let (password, key) = (secrets.password.clone(), secrets.key.clone());
-    let (passwords, keys) = (secrets.damaged(&password), secrets.damaged(&key));
+    let password = secrets.password.clone();
+    let key = secrets.key.clone();
+    let passwords = secrets.damaged(&password);
+    let keys = secrets.damaged(&key);
     let Secrets { folder, pieces, .. } = &secrets;
-    let (password_file, token_file) = (
-        folder.write("password", &password),
-        folder.write("token", &password),
-    );
-    let (cert_file, key_file) = (folder.path("server.crt"), folder.path("server.key"));
+    let password_file = folder.write("password", &password);
+    let token_file = folder.write("token", &password);
+    let cert_file = folder.path("server.crt");
+    let key_file = folder.path("server.key");
     let endpoint = unused_address();
     // The broker refuses this password, so the control plane keeps reporting errors about it.
     let mut proxy = Sizegate::builder(&secured_kafka().sasl_bootstrap())
@@ -137,7 +138,8 @@ fn echoing_store() -> SocketAddr {
 fn a_store_that_quotes_a_token_does_not_get_it_printed() {
     let secrets = Secrets::new();
     let token = secrets.password.replace(['+', '/'], "");
-    let (kafka, address) = (Kafka::shared("4.3.0"), echoing_store());
+    let kafka = Kafka::shared("4.3.0");
+    let address = echoing_store();
     for (store, options) in [
         (
             "s3://b",

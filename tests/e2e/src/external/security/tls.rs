@@ -331,7 +331,8 @@ fn a_client_that_does_not_accept_our_certificate_is_named_in_the_log() {
 #[test]
 fn a_tls_mismatch_with_the_broker_fails_readiness_with_an_explanation() {
     let why_not = |sizegate: &Sizegate, words: &[&str]| {
-        let (began, mut said) = (Instant::now(), String::new());
+        let began = Instant::now();
+        let mut said = String::new();
         while !words.iter().all(|word| said.contains(word)) {
             assert!(began.elapsed() < HANG_TIMEOUT, "no {words:?} in {said}");
             std::thread::sleep(Duration::from_millis(20));

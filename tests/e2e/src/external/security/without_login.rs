@@ -162,8 +162,10 @@ fn a_client_with_cached_metadata_is_served_by_topic_id_on_fresh_replicas() {
 
 #[test]
 fn librdkafka_offloads_and_redeems_on_a_listener_that_accepts_only_tokens() {
-    let (kafka, client) = (oauth::kafka(), oauth::Client::unique("app"));
-    let (topic, store) = (kafka.topic("tokens", 1, &[]), Store::folder());
+    let kafka = oauth::kafka();
+    let client = oauth::Client::unique("app");
+    let topic = kafka.topic("tokens", 1, &[]);
+    let store = Store::folder();
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
     let run = |file, key, value| {
         let sizegate = Sizegate::builder(&kafka.sasl_bootstrap())

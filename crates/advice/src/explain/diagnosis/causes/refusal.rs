@@ -181,7 +181,8 @@ impl Error<'_> {
 
     /// Describes a batch that is too large in total although its topic offloads.
     fn not_shrinkable(&self, limit: &Limit) -> Cause {
-        let (profile, mut plan) = (self.question.profile(), Plan::new(self.needs, Some(true)));
+        let profile = self.question.profile();
+        let mut plan = Plan::new(self.needs, Some(true));
         let mut text = format!("The batch is too large in total. {NOT_SHRINKABLE}");
         if self.needs.must_make_room {
             let bytes = self.needs.full_batch_bytes.unwrap_or(profile.default_bytes);
@@ -201,10 +202,8 @@ impl Error<'_> {
                 );
             }
         } else {
-            let (bytes, records) = (
-                self.found.refused_batch_bytes(),
-                self.found.number(Field::Records),
-            );
+            let bytes = self.found.refused_batch_bytes();
+            let records = self.found.number(Field::Records);
             let average_bytes = bytes.unwrap_or(0).div_ceil(records.unwrap_or(1).max(1));
             plan.add(Cure::of_total(
                 limit.value,

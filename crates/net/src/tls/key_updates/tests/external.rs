@@ -34,8 +34,10 @@ async fn relay(
 ) {
     loop {
         let (tcp, _) = listener.accept().await.unwrap();
-        let (acceptor, connector) = (acceptor.clone(), connector.clone());
-        let (broker, errors) = (broker.clone(), Arc::clone(&errors));
+        let acceptor = acceptor.clone();
+        let connector = connector.clone();
+        let broker = broker.clone();
+        let errors = Arc::clone(&errors);
         tokio::spawn(async move {
             // A client may abandon a connection that it no longer needs.
             let Ok(mut client) = acceptor.accept(tcp).await else {
@@ -75,7 +77,8 @@ fn java_librdkafka_and_franz_go_keep_their_connections_beyond_javas_limit() {
         ..KafkaOptions::default().apart([1])
     };
     let kafka = Kafka::start(LATEST_KAFKA, options);
-    let (topic, ca) = (kafka.topic("keys", 1, &[]), kafka.certs().ca());
+    let topic = kafka.topic("keys", 1, &[]);
+    let ca = kafka.certs().ca();
 
     REDUCED_RECORDS_PER_KEY.set(Some(RECORDS_PER_KEY / SCALE));
     let acceptor = Acceptor::new(Some(&server_tls(kafka.certs()))).unwrap();

@@ -18,7 +18,8 @@ impl Opener<'_> {
         candidate: &mut CandidatePartition,
         opened: &OpenedPartition,
     ) -> Vec<(i64, WantedValue)> {
-        let (horizon, mut upcoming) = (&candidate.horizon, Vec::new());
+        let horizon = &candidate.horizon;
+        let mut upcoming = Vec::new();
         let later = candidate.batches.get_mut(opened.batches.len()..);
         let later = later.unwrap_or_default();
         let first = later.first().and_then(|stored| stored.header);

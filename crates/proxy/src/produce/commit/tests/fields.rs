@@ -21,7 +21,8 @@ fn refusals() -> Vec<[String; 3]> {
         Some(world.send()?.record.text.clone())
     });
     let parts = Vec::from_iter(texts.map(|text| {
-        let (start, end) = (text.find(": ").unwrap() + 2, text.rfind("[gate=").unwrap());
+        let start = text.find(": ").unwrap() + 2;
+        let end = text.rfind("[gate=").unwrap();
         [&text[..start], &text[start..end], &text[end..]].map(str::to_owned)
     }));
     assert!(parts.len() > 100, "{}", parts.len());
@@ -71,10 +72,8 @@ fn a_refusal_without_the_fields_that_0_18_0_lacks_keeps_its_verdict_and_changes_
     .unwrap();
     for [opening, sentences, fields] in refusals() {
         let text = format!("{opening}{sentences}{}", newer.replace_all(&fields, ""));
-        let (old, new) = (
-            diagnosed(&text),
-            diagnosed(&format!("{opening}{sentences}{fields}")),
-        );
+        let old = diagnosed(&text);
+        let new = diagnosed(&format!("{opening}{sentences}{fields}"));
         assert_eq!(old.verdict, new.verdict, "{text}");
         if old.causes[0].change.is_some() && new.causes[0].change.is_some() {
             assert_eq!(old.causes[0].setting, new.causes[0].setting, "{text}");
@@ -84,7 +83,8 @@ fn a_refusal_without_the_fields_that_0_18_0_lacks_keeps_its_verdict_and_changes_
 
 #[test]
 fn a_failure_of_the_side_topic_or_of_memory_does_not_loosen_the_rule() {
-    let (side, needed_bytes) = (|| "side".into(), 2_000_300);
+    let side = || "side".into();
+    let needed_bytes = 2_000_300;
     for (error, words) in [
         (DivertError::NoMemory, "memory.limit"),
         (

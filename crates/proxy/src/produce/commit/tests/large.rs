@@ -101,7 +101,8 @@ fn check_one_large_value(codec: Codec) {
         ];
         for world in worlds {
             let refused = refusal(&world, &batch);
-            let (text, whole_bytes) = (&refused.text, 61 + record.len());
+            let text = &refused.text;
+            let whole_bytes = 61 + record.len();
             let truth = match refused.gate {
                 Gate::Batch => batch.len(),
                 Gate::Uncompressed | Gate::Ratio => whole_bytes,
@@ -287,10 +288,8 @@ fn the_sentence_states_the_size_of_a_record_that_is_also_too_large_on_the_wire()
 fn explain_asks_for_the_size_if_an_lz4_block_is_too_large_to_decode_for_the_message() {
     // This encoder writes blocks of 4 MiB for so large a record.
     let record = Record::value(make::text(1, 9_000_000));
-    let (mut world, batch) = (
-        under_two_limits(),
-        batch([record]).codec(Codec::Lz4).build(),
-    );
+    let mut world = under_two_limits();
+    let batch = batch([record]).codec(Codec::Lz4).build();
     let text = &refusal(&world, &batch).text;
     assert!(!text.contains(" uncompressed_"), "{text}");
     let mut given = Question::default();

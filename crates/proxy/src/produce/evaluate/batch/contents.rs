@@ -32,13 +32,12 @@ impl BatchEvaluator<'_> {
         if self.must_retry(topic, &contents) {
             return Break(Stop::NoMemory);
         }
-        let (inspection, unreadable) = (
-            contents.inspection,
-            self.unreadable(topic, &contents, is_final),
-        );
+        let inspection = contents.inspection;
+        let unreadable = self.unreadable(topic, &contents, is_final);
         measured.inspected(&inspection);
         measured.sample = contents.sample;
-        (measured.key, measured.is_unmeasured) = (contents.key, contents.error.is_some());
+        measured.key = contents.key;
+        measured.is_unmeasured = contents.error.is_some();
         let violation = match inspection.finding {
             InspectVerdict::Within => return Continue(()),
             InspectVerdict::Over(over) => topic
@@ -101,9 +100,11 @@ impl BatchEvaluator<'_> {
         measured.record_other_violations(&contents.overs, first);
         if contents.inspection.decoded_bytes > 0 {
             // These spare the sample and the message a second decode. The header remains the proof.
-            let (proof, near) = (measured.proof, measured.near);
+            let proof = measured.proof;
+            let near = measured.near;
             measured.inspected(&contents.inspection);
-            (measured.proof, measured.near) = (proof, near);
+            measured.proof = proof;
+            measured.near = near;
             measured.sample = contents.sample;
         }
     }
@@ -182,7 +183,8 @@ impl BatchEvaluator<'_> {
         {
             return;
         }
-        let (key, limits) = (batch.key(Pass::Sample), ContentLimits::NONE);
+        let key = batch.key(Pass::Sample);
+        let limits = ContentLimits::NONE;
         if let Some(contents) = self.inspector.earlier_result(key, &limits) {
             measured.sample.clone_from(&contents.sample);
             measured.add_sizes(&contents.inspection);

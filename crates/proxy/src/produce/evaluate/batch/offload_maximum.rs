@@ -20,7 +20,8 @@ impl BatchEvaluator<'_> {
         measured: &mut Measured,
         first: Violation,
     ) -> Stop {
-        let (topic, policy) = (batch.topic, &batch.topic.policy);
+        let topic = batch.topic;
+        let policy = &batch.topic.policy;
         let Some(limit) = policy
             .offload_maximum
             .as_ref()

@@ -25,11 +25,10 @@ pub(super) async fn destination(
     settings: &Settings,
     batch: &ToRewrite,
 ) -> Result<Destination, DivertError> {
-    let (shared, policy) = (&rewriter.shared, &batch.topic.policy);
-    let (cluster, name) = (
-        &shared.cluster,
-        policy.side_topic.clone().unwrap_or_default(),
-    );
+    let shared = &rewriter.shared;
+    let policy = &batch.topic.policy;
+    let cluster = &shared.cluster;
+    let name = policy.side_topic.clone().unwrap_or_default();
     if cluster.lacks_login() {
         return Err(DivertError::NoLogin(name));
     }

@@ -87,8 +87,10 @@ pub(super) fn divide(
     scratch: &mut Scratch,
 ) -> Result<Parts, Obstacle> {
     // The limits only suggest sizes to try. `pack` judges the results.
-    let (batch, header_bytes) = (&job.batch, BATCH_HEADER_BYTES as u64);
-    let (policy, facts) = (&batch.topic.policy, &batch.measured.facts);
+    let batch = &job.batch;
+    let header_bytes = BATCH_HEADER_BYTES as u64;
+    let policy = &batch.topic.policy;
+    let facts = &batch.measured.facts;
     // A limit that could not be confirmed refuses nothing, but the broker probably still applies it.
     let own = batch.learned.own.or(batch.topic.learned().own);
     let wire_bytes = policy
@@ -189,7 +191,8 @@ fn pack(
             },
         )
         .peekable();
-    let (mut first, mut later) = (None, Vec::new());
+    let mut first = None;
+    let mut later = Vec::new();
     while let Some(record) = kept.next() {
         let mut subset = Subset::new(open);
         record.push(&mut subset)?;

@@ -36,10 +36,8 @@ pub fn plan_diversion(
         compression: None,
         placeholder: batch.topic.policy.placeholder.clone(),
     });
-    let (job, attribution) = (
-        rewriter.job(&Arc::new(batch)),
-        Attribution::new(&rewriter.shared, &rewriter.client),
-    );
+    let job = rewriter.job(&Arc::new(batch));
+    let attribution = Attribution::new(&rewriter.shared, &rewriter.client);
     let planned =
         split(&job, &to, &attribution, &mut Scratch::new()).map(|(rewrite, copies)| Diversion {
             removed: rewrite.moved.copied().to_vec(),

@@ -150,7 +150,8 @@ mod tests {
         for framed in [&confluent[..], apicurio, b"\x03\0", b"\x07", &[0; 8]] {
             assert!(is_framed(framed), "{framed:?}");
         }
-        let (protobuf, truncated_log) = (b"\x08\x01", b"\0\0\0\0\0\0\0\0\0line");
+        let protobuf = b"\x08\x01";
+        let truncated_log = b"\0\0\0\0\0\0\0\0\0line";
         for plain in [&b""[..], b"{}", b"\tat", protobuf, truncated_log, &[0; 9]] {
             assert!(!is_framed(plain), "{plain:?}");
         }

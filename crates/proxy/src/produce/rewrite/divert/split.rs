@@ -29,21 +29,26 @@ pub(crate) fn split(
     attribution: &Attribution,
     scratch: &mut Scratch,
 ) -> Result<(Rewrite, Vec<Vec<Bytes>>), Obstacle> {
-    let (batch, max_bytes) = (&*job.batch, job.shared.memory.pools.max_rewritten_bytes);
+    let batch = &*job.batch;
+    let max_bytes = job.shared.memory.pools.max_rewritten_bytes;
     let open = job
         .open(max_bytes, scratch.decoders())
         .map_err(|error| match error {
             OpenBatchError::TooLarge => DivertError::NoMemory,
             _ => DivertError::Unreadable,
         })?;
-    let (policy, records, facts) = (&batch.topic.policy, open.records(), job.facts(&open));
+    let policy = &batch.topic.policy;
+    let records = open.records();
+    let facts = job.facts(&open);
     let limits = [
         facts
             .codec
             .zip(policy.batch_limit(batch.likely.tightest(policy))),
         stored_limit(batch, batch.likely.own),
     ];
-    let (mut first, mut oversized, mut copies) = (None, Oversized::default(), None);
+    let mut first = None;
+    let mut oversized = Oversized::default();
+    let mut copies = None;
     let mut oversized_parts = Vec::new();
     for (index, parts) in open.parts() {
         let record = OpenRecord {
@@ -119,7 +124,8 @@ fn judge_record(
     limits: &[Option<(Codec, Limit)>; 2],
 ) -> Option<Violation> {
     let OpenRecord { open, index, parts } = record;
-    let (policy, record) = (&batch.topic.policy, record.bytes()?);
+    let policy = &batch.topic.policy;
+    let record = record.bytes()?;
     let over = |(codec, limit): &(Codec, Limit)| {
         let size = if facts.codec == Some(*codec) {
             // The record gets a new offset in its part, which can change its compressed size.

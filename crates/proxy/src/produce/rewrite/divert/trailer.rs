@@ -111,7 +111,8 @@ fn names(layout: &'static [&[&str]]) -> impl Iterator<Item = &'static str> {
 
 /// Returns the value of [`SEQUENCE`] for the record at `index`, if its batch has sequence numbers.
 fn sequence(header: &BatchHeader, index: u32) -> Option<String> {
-    let (id, epoch) = (header.producer_id, header.producer_epoch);
+    let id = header.producer_id;
+    let epoch = header.producer_epoch;
     let base = u32::try_from(header.base_sequence).ok()?;
     // Kafka continues with 0 after the largest INT32.
     let number = base.wrapping_add(index) & i32::MAX.unsigned_abs();
@@ -121,7 +122,8 @@ fn sequence(header: &BatchHeader, index: u32) -> Option<String> {
 /// Returns the positions of the complete trailers, and their number of headers. They can be anywhere, because a tool that
 /// copies records back may append headers of its own.
 fn find_trailers(mut headers: Headers<'_>) -> (Vec<Range<usize>>, usize) {
-    let (mut found, mut count) = (Vec::new(), 0usize);
+    let mut found = Vec::new();
+    let mut count = 0usize;
     loop {
         let length = LAYOUTS.into_iter().find_map(|layout| {
             let length = names(layout).count();

@@ -77,13 +77,15 @@ async fn has_room(
     batch: &Arc<ToRewrite>,
     room_bytes: u64,
 ) -> Result<bool, NoMemory> {
-    let (job, wire_bytes) = (rewriter.job(batch), batch.measured.facts.wire_bytes);
+    let job = rewriter.job(batch);
+    let wire_bytes = batch.measured.facts.wire_bytes;
     let limits = ContentLimits {
         record_bytes: Some(room_bytes),
         ..ContentLimits::NONE
     };
     let inspecting = turn.cpu.run(Role::Producer, wire_bytes, move |scratch| {
-        let (header, effort) = (&job.batch.measured.header, InspectOptions::VERDICT);
+        let header = &job.batch.measured.header;
+        let effort = InspectOptions::VERDICT;
         inspect(header, &job.records, &limits, effort, scratch).finding
     });
     Ok(!matches!(inspecting.await?, InspectVerdict::Over(_)))
@@ -91,11 +93,11 @@ async fn has_room(
 
 /// Returns whether the broker accepts the client's own batch: as received, after decompression, and in the topic's codec.
 pub(super) fn is_stored_unchanged(job: &Job, open: &OpenBatch, largest_record_bytes: u64) -> bool {
-    let (batch, facts, cluster) = (&job.batch, &job.batch.measured.facts, &job.shared.cluster);
-    let (topic, node) = (
-        cluster.topic(&batch.topic.name),
-        batch.node_id.and_then(|id| cluster.node(id)),
-    );
+    let batch = &job.batch;
+    let facts = &job.batch.measured.facts;
+    let cluster = &job.shared.cluster;
+    let topic = cluster.topic(&batch.topic.name);
+    let node = batch.node_id.and_then(|id| cluster.node(id));
     let Some((topic, (limit_bytes, _))) = topic
         .as_ref()
         .and_then(|it| Some((it, it.batch_limit_at(node.as_deref())?)))

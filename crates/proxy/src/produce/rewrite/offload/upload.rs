@@ -28,7 +28,8 @@ pub(crate) async fn upload(
     upload: Upload,
     deadline: Instant,
 ) -> Result<Rewrite, Obstacle> {
-    let (shared, selection) = (&rewriter.shared, &upload.selection);
+    let shared = &rewriter.shared;
+    let selection = &upload.selection;
     let (claims, offloading) = shared
         .claims
         .as_ref()
@@ -80,10 +81,8 @@ pub(crate) async fn upload(
         .map(|value| (value.ticket, value.new_object))
         .unzip();
     // Real tickets can compress slightly worse than their placeholders, so the part is judged again.
-    let (job, cpu) = (
-        rewriter.job(batch),
-        cpu.with(cpu.workspace.without_waiting()),
-    );
+    let job = rewriter.job(batch);
+    let cpu = cpu.with(cpu.workspace.without_waiting());
     let rewriting = cpu.run(Role::Producer, job.records.len() as u64, move |scratch| {
         let upload = &upload;
         upload.selection.rewrite(&job, &tickets, scratch)

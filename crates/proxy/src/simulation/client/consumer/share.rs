@@ -46,7 +46,8 @@ impl ShareFetcher {
         max_records: usize,
         acknowledges_separately: bool,
     ) -> Self {
-        let (partitions, unacknowledged) = (partitions.to_vec(), BTreeMap::new());
+        let partitions = partitions.to_vec();
+        let unacknowledged = BTreeMap::new();
         Self {
             partitions,
             group,
@@ -147,7 +148,8 @@ impl Reader for ShareFetcher {
         if response.error_code != 0 {
             self.reset();
         }
-        let (mut receipts, mut has_error) = (Vec::new(), response.error_code != 0);
+        let mut receipts = Vec::new();
+        let mut has_error = response.error_code != 0;
         for topic in &response.responses {
             for data in &topic.partitions {
                 let mut known = self.partitions.iter();
@@ -187,7 +189,8 @@ impl Reader for ShareFetcher {
     }
 
     fn reset(&mut self) {
-        (self.next_epoch, self.has_lost_leader) = (0, false);
+        self.next_epoch = 0;
+        self.has_lost_leader = false;
         self.unacknowledged.clear();
     }
 

@@ -162,7 +162,8 @@ impl Drop for Endpoint {
     fn drop(&mut self) {
         let mut state = self.connection.state.lock();
         let (end, peer) = state.pair(self.side);
-        (end.is_closed, end.is_shut_down) = (true, true);
+        end.is_closed = true;
+        end.is_shut_down = true;
         if end.has_zero_linger || !end.unread.is_empty() {
             end.abort();
         }

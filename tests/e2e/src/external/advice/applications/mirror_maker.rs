@@ -15,7 +15,8 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[test]
 fn mirror_maker_copies_the_record_after_either_advice() {
-    let (source, target) = (Kafka::shared("4.3.0"), Kafka::shared(LATEST_KAFKA));
+    let source = Kafka::shared("4.3.0");
+    let target = Kafka::shared(LATEST_KAFKA);
     let proxy = Sizegate::start(target, "");
     let stem = unique("mirrored");
     let topic = source.create_topic(&stem, 1, 1, &[]);

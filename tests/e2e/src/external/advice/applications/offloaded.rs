@@ -32,7 +32,8 @@ fn explain_value(config: &str, topic: &Topic, bytes: &str) -> Value {
 #[test]
 fn a_value_above_the_brokers_socket_limit_is_delivered_as_explain_advises() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (store, topic) = (Store::folder(), kafka.topic("huge", 1, &[]));
+    let store = Store::folder();
+    let topic = kafka.topic("huge", 1, &[]);
     let claims = claims(&store, &topic, "");
     let default_frame = explain_value(&config(kafka, &claims), &topic, "105000000");
     assert_eq!(default_frame["refused_by"], "sizegate");
@@ -68,7 +69,8 @@ fn a_value_above_the_brokers_socket_limit_is_delivered_as_explain_advises() {
 #[test]
 fn the_consumers_limit_is_compared_with_what_the_consumer_receives() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (store, topic) = (Store::folder(), kafka.topic("receive", 1, &[]));
+    let store = Store::folder();
+    let topic = kafka.topic("receive", 1, &[]);
     let redeemed = config(kafka, &claims(&store, &topic, ""));
     let explained = explain_value(&redeemed, &topic, "101000000");
     let verdict = explained["verdict"].as_str().unwrap();
@@ -97,7 +99,8 @@ fn the_consumers_limit_is_compared_with_what_the_consumer_receives() {
 #[test]
 fn explain_distinguishes_the_original_record_from_its_ticket() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (store, topic) = (Store::folder(), kafka.topic("sent", 1, &[]));
+    let store = Store::folder();
+    let topic = kafka.topic("sent", 1, &[]);
     kafka.create_topic(&format!("{}-dlt", topic.name), 1, 1, &[]);
     let claims = claims(&store, &topic, "");
     let config = config(kafka, &format!("families: {{headroom: 4KiB}}\n{claims}"));
@@ -124,10 +127,12 @@ fn explain_distinguishes_the_original_record_from_its_ticket() {
 #[test]
 fn a_record_that_is_too_large_without_its_value_is_explained_as_refused() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (store, topic) = (Store::folder(), kafka.topic("parts", 1, &[]));
+    let store = Store::folder();
+    let topic = kafka.topic("parts", 1, &[]);
     let claims = claims(&store, &topic, "");
     let proxy = Sizegate::start(kafka, &claims);
-    let (value, part) = (|| Record::filled(2_000_000), vec![b'p'; 2_000_000]);
+    let value = || Record::filled(2_000_000);
+    let part = vec![b'p'; 2_000_000];
     for (name, record, bytes) in [
         ("headers", value().header("h", part.clone()), 2_000_001),
         ("key", value().key(part), 2_000_000),

@@ -13,7 +13,8 @@ use sizegate_test_support::{
 fn an_advertised_address_that_accepts_and_closes_is_named_by_check_and_probe() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("closing", 1, &[]);
-    let (advertised, closing) = (kafka.node(1), tcp::listen(|_| Ok(())));
+    let advertised = kafka.node(1);
+    let closing = tcp::listen(|_| Ok(()));
     let bootstrap = advertised.replace("127.0.0.1", "localhost");
     let mapping =
         format!("broker_addresses: [{{advertised: '{advertised}', connect: '{closing}'}}]");
@@ -50,7 +51,8 @@ fn an_advertised_address_that_accepts_and_closes_is_named_by_check_and_probe() {
 #[test]
 fn a_librdkafka_consumer_with_a_low_receive_limit_is_told_to_raise_it() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (topic, proxy) = (kafka.topic("stuck", 1, &[]), Sizegate::start(kafka, ""));
+    let topic = kafka.topic("stuck", 1, &[]);
+    let proxy = Sizegate::start(kafka, "");
     let parts = [Part::new(&topic, batch_of_bytes(900_000).build())];
     assert_eq!(
         Connection::open(proxy.node(1)).produce(9, -1, &parts)[0].code,

@@ -11,7 +11,8 @@ const FAMILIES: usize = 6;
 
 #[test]
 fn many_small_dead_letter_topics_are_one_finding_whose_printed_loop_raises_them() {
-    let (kafka, stem) = (Kafka::shared(LATEST_KAFKA), unique("many"));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let stem = unique("many");
     let members = Vec::from_iter((0..FAMILIES).map(|number| format!("{stem}-{number}-dlt")));
     for member in &members {
         kafka.create_topic(member.trim_end_matches("-dlt"), 1, 1, &[]);

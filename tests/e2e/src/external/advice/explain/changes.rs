@@ -136,11 +136,9 @@ fn entry<'a>(list: &'a mut Value, key: &str, name: &Value) -> &'a mut Value {
 fn apply(kafka: &Kafka, case: &mut Case, changes: &[Value]) {
     for change in changes {
         let sizegate = start(kafka, case);
-        let (paste, name, config) = (
-            change["paste"].as_str().unwrap(),
-            &change["name"],
-            &mut case.config,
-        );
+        let paste = change["paste"].as_str().unwrap();
+        let name = &change["name"];
+        let config = &mut case.config;
         match change["kind"].as_str().unwrap() {
             "topic" => {
                 let (_, configs) = paste.split_once("--add-config ").unwrap();
@@ -241,7 +239,8 @@ fn a_record_is_delivered_after_exactly_the_advised_changes() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let mut random = Random(43);
     let explain = |case: &Case, output: &str| {
-        let (value, limit) = (case.value_bytes.to_string(), case.client.1.to_string());
+        let value = case.value_bytes.to_string();
+        let limit = case.client.1.to_string();
         let arguments = [
             "explain",
             &case.topic.name,

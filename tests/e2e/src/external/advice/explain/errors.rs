@@ -187,7 +187,8 @@ fn the_fix_for_a_rule_above_its_topic_leaves_no_finding() {
 #[test]
 fn the_broker_validates_a_change_without_making_it() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (topic, servers) = (kafka.topic("validated", 1, &[]).name, kafka.bootstrap());
+    let topic = kafka.topic("validated", 1, &[]).name;
+    let servers = kafka.bootstrap();
     let run = |name: &str, more: &[&str]| {
         explain(
             &[&[name, "--bootstrap-servers", &servers], more].concat(),

@@ -46,11 +46,9 @@ fn findings(kafka: &Kafka, yaml: &str) -> BTreeSet<String> {
 #[test]
 fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let (kafka, folder, random) = (
-        &Kafka::start(LATEST_KAFKA, KafkaOptions::default()),
-        Folder::new(),
-        &mut Random(seed),
-    );
+    let kafka = &Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+    let folder = Folder::new();
+    let random = &mut Random(seed);
     let create = |name: String, configs| kafka.create_topic(&name, 1, 1, configs);
     let (mut traffic, mut unlimited): (Vec<(Topic, usize)>, _) = (Vec::new(), Vec::new());
     let mut idle = Vec::new();
@@ -125,7 +123,8 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
         let enforced = format!("{kept}{printed}");
         let added = Vec::from_iter(findings(kafka, &enforced).difference(&before).cloned());
         assert!(added.is_empty(), "seed {seed}: {added:#?}\n{enforced}");
-        let (enforcing, objects) = (Sizegate::start(kafka, &enforced), folder.objects().len());
+        let enforcing = Sizegate::start(kafka, &enforced);
+        let objects = folder.objects().len();
         let others = unlimited.iter().map(|topic| (topic, 900_000));
         for (topic, bytes) in traffic
             .iter()

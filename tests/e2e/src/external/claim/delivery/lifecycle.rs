@@ -209,7 +209,8 @@ impl Model {
             )
         };
         let both = |action: &str, redeem: bool| {
-            let (table, redeem) = (&self.topics[TABLE].name, format!("redeem: {redeem}"));
+            let table = &self.topics[TABLE].name;
+            let redeem = format!("redeem: {redeem}");
             let by_reference = format!("{redeem}, lifetime: reference");
             vec![
                 rule("r", &all, action, &redeem),
@@ -368,7 +369,8 @@ impl Model {
                 )
             })
             .collect();
-        let (topic, codec) = (self.random.index(3), self.random.choose(Codec::ALL));
+        let topic = self.random.index(3);
+        let codec = self.random.choose(Codec::ALL);
         self.send(replica, topic, &records, codec);
     }
 
@@ -427,7 +429,8 @@ impl Model {
         for (replica, _) in &mut self.replicas {
             replica.stop_with_signal("KILL");
         }
-        let (from, to) = (folder(self.moves), folder(self.moves + 1));
+        let from = folder(self.moves);
+        let to = folder(self.moves + 1);
         self.bucket.move_folder(&from, &to);
         fs::rename(self.references.0.join(from), self.references.0.join(to)).unwrap();
         self.moves += 1;
@@ -442,7 +445,8 @@ impl Model {
     fn erase(&mut self, replica: usize) {
         for topic in [self.random.index(2), TABLE] {
             let (offset, id) = self.offload(replica, topic);
-            let (name, offset) = (&self.topics[topic].name, offset.to_string());
+            let name = &self.topics[topic].name;
+            let offset = offset.to_string();
             // In the compacted topic, the command asks for a tombstone.
             assert_eq!(
                 self.run(replica, &["erase", name, "0", &offset, "--apply"]),
@@ -479,7 +483,8 @@ impl Model {
         let mut connection = Connection::open(proxy.bootstrap());
         for (index, topic) in self.topics.iter().enumerate() {
             let end = self.kafka.latest_offset(&topic.name, 0);
-            let (mut next, mut delivered) = (0, BTreeMap::new());
+            let mut next = 0;
+            let mut delivered = BTreeMap::new();
             eventually(HANG_TIMEOUT, "the end of the topic", || {
                 if next == end {
                     return Some(());
@@ -525,7 +530,8 @@ impl Model {
         let topic = &self.topics[topic];
         let end = self.kafka.latest_offset(&topic.name, 0);
         let mut connection = Connection::open(self.kafka.bootstrap());
-        let (mut next, mut offsets) = (0, BTreeSet::new());
+        let mut next = 0;
+        let mut offsets = BTreeSet::new();
         while next < end {
             let (stored, position) = fetch(&mut connection, topic, next);
             offsets.extend(stored.iter().map(|record| record.offset));

@@ -22,7 +22,8 @@ const LOSS_AGE: Duration = Duration::from_secs(11);
 #[test]
 fn librdkafka_passes_many_lost_values_without_an_error_and_receives_them_in_order_after_a_redrive()
 {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let topic = kafka.topic("claims", 2, &[]);
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 3, 1, &[]);
     let yaml = offloading(&store.yaml());
@@ -101,7 +102,8 @@ fn librdkafka_passes_many_lost_values_without_an_error_and_receives_them_in_orde
 
 #[test]
 fn a_value_that_is_restored_while_librdkafka_is_away_reaches_it_and_a_new_consumer() {
-    let (kafka, bucket) = (Kafka::shared(LATEST_KAFKA), Bucket::new(Server::S3sFs));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let bucket = Bucket::new(Server::S3sFs);
     let (link, linked) = bucket.behind_link();
     let store = Store::Bucket(bucket);
     let topic = kafka.topic("claims", 1, &[]);

@@ -48,7 +48,8 @@ fn fetch_min_bytes_does_not_delay_a_consumer_that_has_data_waiting() {
     produce_small();
     produce(&proxy, &topic, 0, &values(4, 600_000));
     produce_small();
-    let (mut next, mut requests) = (0, 0);
+    let mut next = 0;
+    let mut requests = 0;
     while next < 3_500 {
         let request = request(&topic, &[next]).with_min_bytes(100_000);
         let response = connection.ask(&request.with_max_wait_ms(FOREVER_MS), 12);
@@ -121,7 +122,8 @@ fn a_held_partition_does_not_starve_the_others() {
 fn a_slow_consumer_with_an_ordinary_backlog_gets_its_values_although_others_fill_the_cache() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
-    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let topic = kafka.topic("claims", 1, &[]);
+    let ordinary = kafka.topic("plain", 1, &[]);
     let yaml = format!("memory: {{budget: 128MiB}}\n{}", offloading(&store.yaml()));
     let proxy = Replica::start(kafka, &yaml);
     let sent = produce(&proxy, &topic, 0, &values(40, 1_000_000));
@@ -175,7 +177,8 @@ fn consumers_are_served_while_producers_wait_for_long_decodes() {
     const PRODUCERS: usize = 18;
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
-    let (topic, bombs) = (kafka.topic("claims", 1, &[]), kafka.topic("bombs", 1, &[]));
+    let topic = kafka.topic("claims", 1, &[]);
+    let bombs = kafka.topic("bombs", 1, &[]);
     let limit = "- {name: bombs, topics: ['bombs*'], limits: {uncompressed_bytes: 400MiB}}\n";
     let proxy = Replica::start(kafka, &(offloading(&store.yaml()) + limit));
     let value = values(1, 100_000).remove(0);
@@ -223,7 +226,8 @@ fn a_slow_link_carries_each_value_once() {
     let values = values(4, VALUE_BYTES);
     let sent = batch(values.iter().cloned().map(Record::value)).build();
     let request = produce_request(None, -1, &[Part::new(&topic, sent)]).with_timeout_ms(3_000);
-    let (mut connection, mut attempts) = (Connection::open(proxy.bootstrap()), 0);
+    let mut connection = Connection::open(proxy.bootstrap());
+    let mut attempts = 0;
     eventually(HANG_TIMEOUT, "the batch is stored", || {
         attempts += 1;
         let code = connection.ask(&request, 9).responses[0].partition_responses[0].error_code;

@@ -39,7 +39,8 @@ fn a_web_server_in_the_stores_place_holds_the_partition() {
 #[test]
 fn an_unmounted_volume_holds_the_partition_even_after_new_values_are_written() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (store, elsewhere) = (Store::folder(), Store::folder());
+    let store = Store::folder();
+    let elsewhere = Store::folder();
     let (Store::Folder(folder), Store::Folder(volume)) = (&store, &elsewhere) else {
         unreachable!()
     };
@@ -64,7 +65,8 @@ fn an_unmounted_volume_holds_the_partition_even_after_new_values_are_written() {
 #[test]
 fn an_empty_store_holds_the_tickets_of_topics_that_have_no_rule() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (right, wrong) = (Store::folder(), Store::folder());
+    let right = Store::folder();
+    let wrong = Store::folder();
     let (Store::Folder(folder), Store::Folder(volume)) = (&right, &wrong) else {
         unreachable!()
     };

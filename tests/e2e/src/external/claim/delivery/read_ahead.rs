@@ -69,8 +69,10 @@ fn key_of(store: &Store, value: &[u8]) -> String {
 
 #[test]
 fn the_next_values_are_read_ahead_and_an_erased_one_expires_like_any_cached_value() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
-    let (topic, yaml) = (kafka.topic("claims", 1, &[]), offloading(&store.yaml()));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let yaml = offloading(&store.yaml());
     kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
     let proxy = Sizegate::start(kafka, &yaml);
     let mut sent = produce(&proxy, &topic, 0, &values(30, VALUE_BYTES));
@@ -101,7 +103,8 @@ fn the_next_values_are_read_ahead_and_an_erased_one_expires_like_any_cached_valu
 
 #[test]
 fn a_failed_read_ahead_leaves_no_trace_and_the_value_is_delivered_once_it_is_needed() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let fallback = kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
     let proxy = Sizegate::start(
@@ -131,11 +134,10 @@ fn a_failed_read_ahead_leaves_no_trace_and_the_value_is_delivered_once_it_is_nee
 
 #[test]
 fn nothing_is_read_ahead_for_an_aborted_transaction_or_a_topic_that_delivers_tickets() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
-    let (topic, tickets) = (
-        kafka.topic("claims", 1, &[]),
-        kafka.topic("tickets", 1, &[]),
-    );
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let tickets = kafka.topic("tickets", 1, &[]);
     let rule = "- {name: tickets, topics: ['tickets*'], action: offload, offload: {above: 64KiB, redeem: false}}\n";
     let proxy = Sizegate::start(kafka, &(offloading(&store.yaml()) + rule));
     let values = values(30, VALUE_BYTES);
@@ -168,8 +170,10 @@ fn requested_digest(request: &str) -> Option<&str> {
 
 #[test]
 fn a_backlog_is_read_ahead_although_the_store_fails_one_read_in_200() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::bucket(Server::Moto));
-    let (requests, started) = (AtomicUsize::new(0), Arc::new(Mutex::new(Vec::new())));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::bucket(Server::Moto);
+    let requests = AtomicUsize::new(0);
+    let started = Arc::new(Mutex::new(Vec::new()));
     let digests = Arc::clone(&started);
     let failing = gateway::before(&store.yaml(), move |request| {
         let digest = requested_digest(request)?;
@@ -183,7 +187,8 @@ fn a_backlog_is_read_ahead_although_the_store_fails_one_read_in_200() {
     let topic = kafka.topic("claims", 1, &[]);
     let proxy = Sizegate::start(kafka, &offloading(&failing));
     let sent = produce(&proxy, &topic, 0, &values(600, VALUE_BYTES));
-    let (mut consumer, mut late) = (Consumer::new(&proxy), 0);
+    let mut consumer = Consumer::new(&proxy);
+    let mut late = 0;
     for (offset, digest) in &sent {
         late += usize::from(!started.lock().unwrap().contains(digest));
         consumer.read_to(&[&topic], offset + 1);
@@ -195,8 +200,10 @@ fn a_backlog_is_read_ahead_although_the_store_fails_one_read_in_200() {
 
 #[test]
 fn a_store_that_throttles_receives_at_most_twice_as_many_reads() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::bucket(Server::Moto));
-    let (requests, served) = (Arc::new(AtomicUsize::new(0)), Mutex::new(Vec::new()));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::bucket(Server::Moto);
+    let requests = Arc::new(AtomicUsize::new(0));
+    let served = Mutex::new(Vec::new());
     let counted = Arc::clone(&requests);
     // The store serves 15 reads a second, each after 100 ms.
     let throttling = gateway::before(&store.yaml(), move |request| {
@@ -226,7 +233,8 @@ fn a_store_that_throttles_receives_at_most_twice_as_many_reads() {
 
 /// Has one default Java consumer per topic read `count` values of the topic's size. Returns the store's reads per value.
 fn reads_per_value(sizes: &[usize], count: u64, pause: Duration) -> f64 {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let proxy = Sizegate::start(
         kafka,
         &format!("memory: {{limit: 256MiB}}\n{}", offloading(&store.yaml())),

@@ -129,7 +129,8 @@ fn a_replica_that_cannot_list_the_store_holds_tickets_and_serves_other_topics() 
     let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
-    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let topic = kafka.topic("claims", 1, &[]);
+    let ordinary = kafka.topic("plain", 1, &[]);
     let writer = Replica::start(kafka, &offloading(&bucket.yaml()));
     let mut connection = Connection::open(writer.bootstrap());
     let large = values(1, 100_000).remove(0);
@@ -262,7 +263,8 @@ fn tickets_are_signed_for_the_new_id_after_the_cluster_is_rebuilt() {
 fn a_made_up_ticket_header_is_refused_on_every_redeemed_topic() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
-    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let topic = kafka.topic("claims", 1, &[]);
+    let ordinary = kafka.topic("plain", 1, &[]);
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
     produce(&proxy, &topic, 0, &values(1, 100_000));
     let stored = admin::fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
@@ -313,7 +315,8 @@ fn a_made_up_ticket_header_is_refused_on_every_redeemed_topic() {
 fn a_ticket_planted_before_the_rule_does_not_block_the_partition() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
-    let (source, topic) = (kafka.topic("claims", 1, &[]), kafka.topic("later", 1, &[]));
+    let source = kafka.topic("claims", 1, &[]);
+    let topic = kafka.topic("later", 1, &[]);
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
     produce(&proxy, &source, 0, &values(1, 100_000));
     let stored = admin::fetch_stored(&kafka.bootstrap(), &source.name, 0, 1 << 20);

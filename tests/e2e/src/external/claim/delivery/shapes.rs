@@ -150,7 +150,8 @@ impl Case {
 impl Consumers {
     /// Returns whether each consumer has all readable records, and asserts that none has any other.
     fn have_all(&self, cases: &[Case], is_late: bool) -> bool {
-        let (client, lines) = (self.client, self.running.lines());
+        let client = self.client;
+        let lines = self.running.lines();
         assert!(
             self.running.is_running(),
             "{client}: {}",
@@ -158,7 +159,8 @@ impl Consumers {
         );
         let counts = self.cases.iter().map(|index| {
             let case = &cases[*index];
-            let (mut received, expected) = (received(&lines, &case.log), case.expected(client));
+            let mut received = received(&lines, &case.log);
+            let expected = case.expected(client);
             received.retain(|it| !case.is_exempt(client, it.offset));
             assert!(
                 expected.starts_with(&received) && (!is_late || received == expected),
@@ -185,10 +187,12 @@ fn await_records(consumers: &[Consumers], cases: &[Case]) {
 
 /// Asserts that no connection fetches in a loop, and that no consumer receives another record meanwhile.
 fn assert_quiet(site: &Site<'_>, consumers: &[Consumers], cases: &[Case]) {
-    let (started, seen) = (Instant::now(), site.proxy.log().lines().count());
+    let started = Instant::now();
+    let seen = site.proxy.log().lines().count();
     std::thread::sleep(QUIET_TIME);
     let mut fetches = eventually(HANG_TIMEOUT, "every consumer has fetched", || {
-        let (log, mut fetches) = (site.proxy.log(), HashMap::new());
+        let log = site.proxy.log();
+        let mut fetches = HashMap::new();
         for line in log
             .lines()
             .skip(seen)

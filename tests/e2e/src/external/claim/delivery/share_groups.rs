@@ -225,7 +225,8 @@ fn a_store_outage_that_outlasts_five_deliveries_archives_nothing() {
     let kafka = broker_with_short_locks();
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
-    let (topic, ordinary) = (with_fallback(&kafka, &[]), kafka.topic("plain", 1, &[]));
+    let topic = with_fallback(&kafka, &[]);
+    let ordinary = kafka.topic("plain", 1, &[]);
     let writer = Replica::start(&kafka, &offloading(&bucket.yaml()));
     let mut proxy = Replica::start(&kafka, &offloading(&store));
     let group = unique("share");
@@ -381,7 +382,8 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
 fn hold_refuses_the_topic_and_pass_delivers_the_ticket_of_a_missing_value() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
-    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let topic = kafka.topic("claims", 1, &[]);
+    let ordinary = kafka.topic("plain", 1, &[]);
     let yaml =
         |action| claim_check(&store.yaml()) + &on_missing(action) + &rule("claims*", "offload");
     let mut proxy = Replica::start(kafka, &yaml("hold"));
@@ -435,7 +437,8 @@ fn a_compacted_topic_is_refused_unless_both_actions_are_pass() {
 fn a_rule_that_redeems_for_nobody_opens_a_former_ticket_topic_to_share_groups_despite_hold() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
-    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let topic = kafka.topic("claims", 1, &[]);
+    let ordinary = kafka.topic("plain", 1, &[]);
     let mut proxy = Replica::start(kafka, &offloading(&store.yaml()));
     produce(&proxy, &topic, 0, &values(1, 100_000));
     produce(&proxy, &topic, 0, &["small".into()]);
@@ -452,7 +455,8 @@ fn a_replica_that_cannot_list_the_store_withholds_tickets_until_it_can_redeem_th
     let kafka = broker_with_short_locks();
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
-    let (topic, ordinary) = (kafka.topic("claims", 1, &[]), kafka.topic("plain", 1, &[]));
+    let topic = kafka.topic("claims", 1, &[]);
+    let ordinary = kafka.topic("plain", 1, &[]);
     let writer = Replica::start(&kafka, &offloading(&bucket.yaml()));
     let expected = produce(&writer, &topic, 0, &values(1, 100_000));
     produce(&writer, &ordinary, 0, &["first".into()]);

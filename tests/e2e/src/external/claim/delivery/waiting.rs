@@ -28,7 +28,8 @@ fn produce_ten(proxy: &Sizegate, topic: &Topic) {
 /// Starts the stand-in for brod and `kcat -e`, and calls `release` once both have waited for a while. Asserts that each then
 /// receives all ten records.
 fn assert_nothing_is_skipped(proxy: &Sizegate, topic: &Topic, release: impl FnOnce()) {
-    let (bootstrap, name) = (proxy.bootstrap(), &topic.name);
+    let bootstrap = proxy.bootstrap();
+    let name = &topic.name;
     let brod = follow("brod-stand-in", &bootstrap, std::slice::from_ref(name)).spawn();
     let script = format!("exec kcat -C -b {bootstrap} -t {name} -e -q -f '%o\\n' -u");
     let mut kcat = Supervised::spawn(&command::shell(&script), &new_dir("kcat"));
@@ -49,7 +50,8 @@ fn assert_nothing_is_skipped(proxy: &Sizegate, topic: &Topic, release: impl FnOn
 
 #[test]
 fn consumers_wait_for_a_store_that_is_unavailable() {
-    let (kafka, bucket) = (Kafka::shared(LATEST_KAFKA), Bucket::new(Server::Moto));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let bucket = Bucket::new(Server::Moto);
     let ((link, store), topic) = (bucket.behind_link(), kafka.topic("claims", 1, &[]));
     let proxy = Sizegate::start(kafka, &offloading(&store));
     produce_ten(&proxy, &topic);
@@ -59,7 +61,8 @@ fn consumers_wait_for_a_store_that_is_unavailable() {
 
 #[test]
 fn consumers_wait_for_a_missing_value_that_cannot_reach_the_fallback_topic() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let proxy = Sizegate::start(kafka, &offloading(&store.yaml()));
     produce_ten(&proxy, &topic);
@@ -70,7 +73,8 @@ fn consumers_wait_for_a_missing_value_that_cannot_reach_the_fallback_topic() {
 
 #[test]
 fn consumers_wait_for_a_value_that_is_held() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let topic = kafka.topic("claims", 1, &[]);
     let section = claim_check(&store.yaml()) + "  fallback: {on_missing: hold}\n";
     let proxy = Sizegate::start(kafka, &(section + &rule("claims*", "offload")));
@@ -100,7 +104,8 @@ fn with_two_lost_values(store: &Store) -> (Sizegate, Topic, Vec<(String, Vec<u8>
 /// The reference states this limitation.
 #[test]
 fn only_the_connection_that_received_a_filler_skips_its_offsets_in_a_recreated_topic() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let (proxy, topic, _) = with_two_lost_values(&store);
     let mut idle = Connection::open(proxy.bootstrap());
     eventually(HANG_TIMEOUT, "one filler covers both offsets", || {
@@ -120,7 +125,8 @@ fn only_the_connection_that_received_a_filler_skips_its_offsets_in_a_recreated_t
 
 #[test]
 fn a_lost_value_is_looked_up_again_after_ten_seconds_and_reaches_the_fallback_topic_once() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
     let (proxy, topic, objects) = with_two_lost_values(&store);
     let (key, content) = &objects[0];
     fs::write(folder_of(&store).join(key), content).unwrap();

@@ -10,7 +10,8 @@ use crate::external::claim::deployment::{address, assert_mentions, claim, claim_
 #[test]
 fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes_them() {
     let deployment = deploy();
-    let (broker, yaml) = (deployment.kafka.bootstrap(), deployment.yaml());
+    let broker = deployment.kafka.bootstrap();
+    let yaml = deployment.yaml();
     let table = deployment.topic(
         "ref",
         &[
@@ -90,7 +91,8 @@ fn a_wrong_reference_store_protects_only_its_own_objects() {
     }
     deployment.age_by_days(30);
 
-    let (reference, other) = (address(&deployment.reference), Store::folder());
+    let reference = address(&deployment.reference);
+    let other = Store::folder();
     let moved = yaml.replace(&reference, &address(&other));
     let report = claim(&moved, &["gc", "--apply"], 2);
     assert_mentions(&report["doubts"], "claim_check.earlier_reference_stores");

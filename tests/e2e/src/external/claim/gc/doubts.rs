@@ -24,7 +24,8 @@ fn a_ticket_above_the_high_watermark_protects_its_object() {
     let topic = topics
         .find(|topic| admin::leader(&kafka.bootstrap(), &topic.name, 0) == kafka.node(1))
         .unwrap();
-    let (age, reference) = (Store::folder(), Store::folder());
+    let age = Store::folder();
+    let reference = Store::folder();
     let yaml = rules("t").replace("t-age*", &topic.name) + &claim_check(&age, &reference);
     let proxy = Sizegate::start(&kafka, &yaml);
     kafka.kill(follower);
@@ -49,7 +50,8 @@ fn a_ticket_above_the_high_watermark_protects_its_object() {
 #[test]
 fn gc_accepts_an_empty_store_and_skips_only_the_topic_that_it_cannot_verify() {
     let deployment = deploy();
-    let (address, yaml) = (deployment.kafka.bootstrap(), deployment.yaml());
+    let address = deployment.kafka.bootstrap();
+    let yaml = deployment.yaml();
     let [doubted, other] = ["age", "age2"].map(|name| deployment.topic(name, &[]));
     assert_eq!(deployment.collect(&yaml, &[])["doubts"], json!([]));
 
@@ -69,7 +71,8 @@ fn gc_accepts_an_empty_store_and_skips_only_the_topic_that_it_cannot_verify() {
 #[test]
 fn a_ticket_without_headers_in_a_share_groups_dead_letter_topic_protects_its_object() {
     let deployment = deploy();
-    let (kafka, yaml) = (deployment.kafka, deployment.yaml());
+    let kafka = deployment.kafka;
+    let yaml = deployment.yaml();
     // A dead-letter topic causes a cluster-wide finding that would affect other tests, so this test starts its own broker.
     let kafka = &Kafka::start(kafka.version(), KafkaOptions::default());
     let yaml = yaml.replace(&cluster(deployment.kafka), &cluster(kafka));

@@ -34,7 +34,8 @@ fn positions(list: &Value) -> Vec<(&str, i64)> {
 #[test]
 fn a_consumer_of_a_compacted_topic_moves_past_an_erased_value() {
     let deployment = deploy();
-    let (proxy, yaml) = (deployment.proxy(), deployment.yaml());
+    let proxy = deployment.proxy();
+    let yaml = deployment.yaml();
     let topic = deployment.topic("ref", &[("cleanup.policy", "compact")]);
     let name = topic.name.as_str();
     for (key, seed) in [("a", 1), ("b", 2), ("c", 2), ("d", 3)] {
@@ -104,7 +105,8 @@ fn a_consumer_of_a_compacted_topic_moves_past_an_erased_value() {
 #[test]
 fn a_lost_value_that_is_erased_through_its_fallback_record_is_never_redriven() {
     let deployment = deploy();
-    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     deployment.produce(&topic, "key", 1);
     let mut copy = topic.clone();
     copy.name.push_str(".claim.missing");
@@ -129,7 +131,8 @@ fn a_lost_value_that_is_erased_through_its_fallback_record_is_never_redriven() {
 #[test]
 fn a_record_without_a_valid_ticket_erases_nothing() {
     let deployment = deploy();
-    let (kafka, yaml) = (deployment.kafka, deployment.yaml());
+    let kafka = deployment.kafka;
+    let yaml = deployment.yaml();
     let [owner, other] = ["age", "age2"].map(|name| deployment.topic(name, &[]));
     deployment.produce(&owner, "key", 1);
     let genuine = stored(kafka, &owner, 0);
@@ -167,7 +170,8 @@ fn a_record_without_a_valid_ticket_erases_nothing() {
 #[test]
 fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
     let deployment = deploy();
-    let (topic, yaml) = (deployment.topic("ref", &[]), deployment.yaml());
+    let topic = deployment.topic("ref", &[]);
+    let yaml = deployment.yaml();
     deployment.produce(&topic, "key", 1);
     let object = object_of(&deployment.reference, 1);
     claim(&yaml, &["erase", &topic.name, "0", "0", "--apply"], 0);
@@ -197,7 +201,8 @@ fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
 
 #[test]
 fn a_restore_that_races_with_an_erasure_deletes_its_copy() {
-    let (kafka, stem) = (Kafka::shared(LATEST_KAFKA), unique("erase"));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let stem = unique("erase");
     let store = Arc::new(Store::bucket(Server::Moto));
     let topic = kafka.create_topic(&format!("{stem}-age"), 1, 1, &[]);
     let section = |store: &str| {
@@ -215,7 +220,8 @@ fn a_restore_that_races_with_an_erasure_deletes_its_copy() {
     store.rename(&key, &trashed);
 
     let direct = cluster(kafka) + &section(&store.yaml());
-    let (shared, once) = (Arc::clone(&store), Once::new());
+    let shared = Arc::clone(&store);
+    let once = Once::new();
     let racing = gateway::before(&store.yaml(), move |request| {
         if request.contains("x-amz-copy-source") {
             once.call_once(|| {
@@ -235,7 +241,8 @@ fn a_restore_that_races_with_an_erasure_deletes_its_copy() {
 
 #[test]
 fn erase_reports_old_versions_and_other_copies_of_the_value() {
-    let (kafka, stem) = (Kafka::shared(LATEST_KAFKA), unique("erase"));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let stem = unique("erase");
     let bucket = Bucket::new(Server::Moto);
     let topic = kafka.create_topic(&format!("{stem}-age"), 1, 1, &[]);
     let dead_letters = kafka.create_topic(&format!("{stem}-age-dlt"), 1, 1, &[]);

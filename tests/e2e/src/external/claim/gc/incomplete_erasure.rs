@@ -118,10 +118,12 @@ fn in_the_event_layout_only_the_object_is_reported_as_erased() {
 #[test]
 fn a_store_without_a_trace_of_the_topic_is_left_unchanged_until_its_marker_is_written() {
     let mut deployment = deploy();
-    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     deployment.produce(&topic, "key", 1);
     deployment.proxy = None;
-    let (folder, volume) = (folder_of(&deployment.store), Store::folder());
+    let folder = folder_of(&deployment.store);
+    let volume = Store::folder();
     fs::rename(folder, folder_of(&volume)).unwrap();
     fs::create_dir(folder).unwrap();
 
@@ -153,7 +155,8 @@ fn a_versioned_bucket_is_reported_even_if_the_object_shows_no_version() {
     let rule = "topics: ['versions*'], limits: {record_bytes: 64KiB}, action: offload";
     deployment.rules = format!("rules: [{{name: age, {rule}}}]");
     let deployment = deployment.started();
-    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     deployment.produce(&topic, "before the versioning", 1);
     deployment.bucket().enable_versioning();
     deployment.produce(&topic, "expired", 2);

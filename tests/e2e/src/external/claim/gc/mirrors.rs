@@ -88,7 +88,8 @@ impl Mirrored {
 #[test]
 fn gc_keeps_an_object_while_either_cluster_references_it() {
     let mirrored = Mirrored::start();
-    let (source, copy) = (&mirrored.source, &mirrored.copy);
+    let source = &mirrored.source;
+    let copy = &mirrored.copy;
     mirrored.expire();
 
     // Running `gc` for the mirror cluster never changes the objects under the source cluster's prefix.
@@ -143,7 +144,8 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
 #[test]
 fn gc_deletes_nothing_unless_it_has_read_the_declared_mirror() {
     let mirrored = Mirrored::start();
-    let (source, trusting) = (&mirrored.source, mirrored.trusting());
+    let source = &mirrored.source;
+    let trusting = mirrored.trusting();
     mirrored.expire();
     let at = |servers: &str| cluster_at(servers) + &trusting;
     let closed = format!("127.0.0.1:{}", ports::free_ports(1));
@@ -184,7 +186,8 @@ fn gc_deletes_nothing_unless_it_has_read_the_declared_mirror() {
 #[test]
 fn erase_names_the_records_in_a_mirror_and_also_works_there() {
     let mirrored = Mirrored::start();
-    let (topic, copy) = (&mirrored.topic.name, &mirrored.copy.name);
+    let topic = &mirrored.topic.name;
+    let copy = &mirrored.copy.name;
     let yaml = mirrored.source_yaml(Some(&mirrored.target_yaml()));
     let plan = claim(&yaml, &["erase", topic, "0", "0"], 1);
     let shared = &plan["shared_with"]["first"][0];

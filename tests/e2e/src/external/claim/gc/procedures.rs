@@ -25,10 +25,8 @@ fn an_erased_record_stays_erased_when_its_value_is_produced_again() {
     for layout in ["day", "content", "event"] {
         let with_layout =
             |yaml: String| yaml.replace("layout: content", &format!("layout: {layout}"));
-        let (yaml, topic) = (
-            with_layout(deployment.yaml()),
-            deployment.topic(&format!("age-{layout}"), &[]),
-        );
+        let yaml = with_layout(deployment.yaml());
+        let topic = deployment.topic(&format!("age-{layout}"), &[]);
         let proxy = Sizegate::start(deployment.kafka, &with_layout(deployment.policy()));
         let mut connection = Connection::open(proxy.bootstrap());
         let parts = [Part::new(&topic, batch([Record::value(value(1))]).build())];
@@ -64,7 +62,8 @@ fn equal_records_in_two_partitions_have_their_own_objects_in_the_event_layout() 
 #[test]
 fn erase_removes_an_interrupted_upload_and_advises_gc_for_a_record_that_is_gone() {
     let deployment = deploy();
-    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     (1..=2).for_each(|seed| deployment.produce(&topic, "key", seed));
     let object = object_of(&deployment.store, 2);
     fs::copy(&object, format!("{}#1", object.display())).unwrap();
@@ -99,10 +98,8 @@ fn erase_removes_an_interrupted_upload_and_advises_gc_for_a_record_that_is_gone(
 #[test]
 fn verify_shows_when_an_old_key_can_be_removed() {
     let deployment = deploy();
-    let (topic, name) = (
-        deployment.topic("age", &[]),
-        "{id: k2, secret: 'another secret of thirty-two bytes'}",
-    );
+    let topic = deployment.topic("age", &[]);
+    let name = "{id: k2, secret: 'another secret of thirty-two bytes'}";
     deployment.produce(&topic, "key", 1);
     let rotated = |yaml: String| yaml.replace("keys: [", &format!("keys: [{name}, "));
     let proxy = Sizegate::start(deployment.kafka, &rotated(deployment.policy()));
@@ -124,11 +121,9 @@ fn verify_shows_when_an_old_key_can_be_removed() {
 #[test]
 fn a_redriven_record_shows_as_resolved_and_is_not_redriven_into_a_compacted_topic() {
     let deployment = deploy();
-    let (kafka, topic, yaml) = (
-        deployment.kafka,
-        deployment.topic("age", &[]),
-        deployment.yaml(),
-    );
+    let kafka = deployment.kafka;
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     deployment.produce(&topic, "key", 1);
     let fallback = Topic {
         name: format!("{}.claim.missing", topic.name),
@@ -160,11 +155,9 @@ fn a_redriven_record_shows_as_resolved_and_is_not_redriven_into_a_compacted_topi
 #[test]
 fn a_fallback_record_whose_redrive_may_be_deleted_is_sent_only_on_request() {
     let deployment = deploy();
-    let (kafka, topic, yaml) = (
-        deployment.kafka,
-        deployment.topic("age", &[]),
-        deployment.yaml(),
-    );
+    let kafka = deployment.kafka;
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     let name = topic.name.as_str();
     deployment.produce(&topic, "key", 1);
     let fallback = Topic {
@@ -250,11 +243,9 @@ fn a_compacted_topic_gets_no_expiring_ticket_and_its_old_ones_are_reported() {
 #[test]
 fn a_copy_that_loses_its_trust_stays_inspected_after_a_restart() {
     let deployment = deploy();
-    let (kafka, topic, copy) = (
-        deployment.kafka,
-        deployment.topic("age", &[]),
-        deployment.topic("copy", &[]),
-    );
+    let kafka = deployment.kafka;
+    let topic = deployment.topic("age", &[]);
+    let copy = deployment.topic("copy", &[]);
     deployment.produce(&topic, "key", 1);
     send(&kafka.bootstrap(), &copy, stored(kafka, &topic, 0));
     let trust = format!(
@@ -286,7 +277,8 @@ fn the_advice_to_give_tickets_to_one_consumer_works() {
     let topic = deployment.topic("age", &[]);
     deployment.produce(&topic, "key", 1);
     let policy = |first: &str, second: &str| {
-        let (name, stores) = (&topic.name, deployment.claim_check());
+        let name = &topic.name;
+        let stores = deployment.claim_check();
         format!(
             "rules:\n- {{name: a, topics: [{name}], clients: {{client_ids: [browser]}}, action: offload, offload: {{redeem: {first}}}}}\n\
              - {{name: b, topics: [{name}], action: offload, offload: {{redeem: {second}}}}}\n{stores}"

@@ -10,7 +10,8 @@ use crate::external::claim::deployment::claim;
 #[test]
 fn a_dead_letter_keeps_its_own_headers_that_are_named_like_the_fallback_headers() {
     let deployment = deploy();
-    let (topic, proxy) = (deployment.topic("age", &[]), deployment.proxy().bootstrap());
+    let topic = deployment.topic("age", &[]);
+    let proxy = deployment.proxy().bootstrap();
     // Spring Cloud Stream writes the numbers in binary.
     let dead_letter = Record::value(value(1))
         .header("x-original-topic", "orders")

@@ -18,7 +18,8 @@ use crate::external::claim::maintenance::gateway;
 #[test]
 fn each_record_of_a_restored_object_is_reported_with_the_command_that_erases_it() {
     let deployment = deploy();
-    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     let name = topic.name.as_str();
     for seed in [1, 2, 2] {
         deployment.produce(&topic, "key", seed);
@@ -53,7 +54,8 @@ fn each_record_of_a_restored_object_is_reported_with_the_command_that_erases_it(
 #[test]
 fn an_object_that_a_later_ticket_uses_is_not_reported() {
     let deployment = deploy();
-    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     deployment.produce(&topic, "key", 1);
     let mut fallback = topic.clone();
     fallback.name.push_str(".claim.missing");
@@ -83,15 +85,18 @@ fn an_object_that_a_later_ticket_uses_is_not_reported() {
 
 #[test]
 fn the_markers_are_listed_once_and_a_failed_listing_is_reported() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::bucket(Server::Moto));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::bucket(Server::Moto);
     let mut deployment = Deployment::new(kafka, "restored", store);
     deployment.rules = rules(&deployment.stem).replace(", offload: {lifetime: reference}", "");
     let deployment = deployment.started();
     let topic = deployment.topic("age", &[]);
     (1..=5).for_each(|seed| deployment.produce(&topic, "key", seed));
 
-    let (requests, status) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicU16::new(200)));
-    let (counted, injected) = (Arc::clone(&requests), Arc::clone(&status));
+    let requests = Arc::new(AtomicUsize::new(0));
+    let status = Arc::new(AtomicU16::new(200));
+    let counted = Arc::clone(&requests);
+    let injected = Arc::clone(&status);
     let store = gateway::before(&deployment.stores, move |request| {
         request.lines().next()?.find("erased")?;
         counted.fetch_add(1, Relaxed);

@@ -11,7 +11,8 @@ use crate::external::claim::deployment::{assert_mentions, claim, claim_text};
 #[test]
 fn a_value_that_another_record_has_too_is_erased_only_with_consent() {
     let deployment = deploy();
-    let (topic, yaml) = (deployment.topic("age", &[]), deployment.yaml());
+    let topic = deployment.topic("age", &[]);
+    let yaml = deployment.yaml();
     for customer in ["first", "second"] {
         deployment.produce(&topic, customer, 1);
     }

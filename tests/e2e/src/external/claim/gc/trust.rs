@@ -14,7 +14,8 @@ use crate::external::claim::deployment::{
 #[test]
 fn tickets_in_trusting_topics_keep_their_objects_after_the_original_topic_is_deleted() {
     let deployment = deploy();
-    let (kafka, stem) = (deployment.kafka, &deployment.stem);
+    let kafka = deployment.kafka;
+    let stem = &deployment.stem;
     let main = deployment.topic("ref", &[]);
     let [renamed, parked] = ["renamed", "parked"].map(|name| deployment.topic(name, &[]));
     for seed in 1..=5 {

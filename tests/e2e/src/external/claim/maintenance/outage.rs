@@ -15,10 +15,12 @@ const TICKETS: usize = 1_500;
 /// Offloads one value, and copies its ticket until the topic has `TICKETS` of them.
 fn with_tickets() -> Deployment {
     let deployment = deploy(Store::bucket(Server::Moto));
-    let (topic, broker) = (deployment.main_topic(), deployment.kafka.bootstrap());
+    let topic = deployment.main_topic();
+    let broker = deployment.kafka.bootstrap();
     deployment.offload(1);
     let ticket = admin::fetch_stored(&broker, &topic.name, 0, 1 << 20);
-    let (mut connection, parts) = (Connection::open(&*broker), [Part::new(topic, ticket)]);
+    let mut connection = Connection::open(&*broker);
+    let parts = [Part::new(topic, ticket)];
     for _ in 1..TICKETS {
         assert_eq!(connection.produce(9, -1, &parts)[0].code, 0);
     }

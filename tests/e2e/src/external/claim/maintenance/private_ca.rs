@@ -18,7 +18,8 @@ const NOT_ENOUGH_REPLICAS: i16 = 19;
 #[test]
 fn an_untrusted_certificate_is_named_and_the_remedy_makes_the_store_work() {
     let direct = deploy(Store::bucket(Server::Moto));
-    let (server, port) = (direct.bucket().address(), ports::free_ports(1));
+    let server = direct.bucket().address();
+    let port = ports::free_ports(1);
     let endpoint = format!("https://127.0.0.1:{port}");
     let deployment = direct.with_store(
         &direct

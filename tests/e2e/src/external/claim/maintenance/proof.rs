@@ -174,7 +174,8 @@ fn side_topics_protect_objects_after_the_rule_or_the_topic_is_gone() {
 fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     let kafka = secured_kafka();
     let deployment = deploy_on(kafka, Store::folder(), 1, &WEEK);
-    let (name, dead_letters) = (&deployment.main_topic().name, deployment.sibling("-dlt"));
+    let name = &deployment.main_topic().name;
+    let dead_letters = deployment.sibling("-dlt");
     deployment.offload(100);
     move_ticket(&deployment, &dead_letters, |ticket| ticket);
     let other = kafka.topic("tools-other", 1, &WEEK);

@@ -17,7 +17,8 @@ fn records_that_librdkafka_partitioned_return_to_their_partitions() {
         PARTITIONS,
         &WEEK,
     );
-    let (kafka, name) = (deployment.kafka, deployment.main_topic().name.as_str());
+    let kafka = deployment.kafka;
+    let name = deployment.main_topic().name.as_str();
     let fallback = deployment.sibling(".claim.missing");
     // Partition -1 leaves the choice to librdkafka, which hashes keys differently from Java.
     let sent = Program::python("produce.py")

@@ -47,7 +47,8 @@ fn fallback_records(kafka: &Kafka, fallback: &Topic) -> Vec<[String; 2]> {
 #[test]
 fn a_cached_value_is_skipped_after_its_erasure_whatever_on_missing_says() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (store, topic) = (Store::folder(), kafka.topic("claims", 1, &[]));
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
     let fallback = create_fallback_topic(kafka, &topic);
     let config = |action| {
         let lines = format!("{}  fallback: {{on_missing: {action}}}\n", store.yaml());
@@ -88,7 +89,8 @@ fn a_cached_value_is_skipped_after_its_erasure_whatever_on_missing_says() {
 fn a_compacted_topic_skips_an_erased_value_but_not_a_later_loss_of_the_same_value() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
-    let (age, store) = (Store::folder(), Store::folder());
+    let age = Store::folder();
+    let store = Store::folder();
     let lines = format!(
         "{}{}  layout: content\n",
         age.yaml(),

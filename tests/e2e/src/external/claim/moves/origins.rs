@@ -23,7 +23,8 @@ const EAST_SECRET: &str = "the secret of the cluster in the east";
 fn a_ticket_is_valid_in_its_dead_letter_topic_only_if_the_family_trusts_it() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
-    let (main, other) = (kafka.topic("claims", 1, &[]), kafka.topic("claims", 1, &[]));
+    let main = kafka.topic("claims", 1, &[]);
+    let other = kafka.topic("claims", 1, &[]);
     let dead_letters = kafka.create_topic(&format!("{}.dlq", main.name), 1, 1, &[]);
     let detected = offloading(&store.yaml()) + "families:\n  detect: true\n";
     let declared = |trust| {
@@ -84,7 +85,9 @@ fn issue_in_east(store: &Store, topic: &str, value: &[u8]) -> StoredTicket {
         ),
         layout: KeyLayout::Content,
     };
-    let (digest, size, now) = (Digest::of(value), value.len() as u64, SystemTime::now());
+    let digest = Digest::of(value);
+    let size = value.len() as u64;
+    let now = SystemTime::now();
     let key = issuer.object_key(&digest, ObjectForm::Plain, now);
     store.put(key.key(), "");
     fs::write(folder.join(key.key()), value).unwrap();
@@ -106,7 +109,8 @@ fn issue_in_east(store: &Store, topic: &str, value: &[u8]) -> StoredTicket {
 fn a_trusted_origin_is_redeemed_without_a_rule_and_cannot_be_forged() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
-    let (copy, values) = (kafka.topic("copy", 1, &[]), values(3, 100_000));
+    let copy = kafka.topic("copy", 1, &[]);
+    let values = values(3, 100_000);
     let genuine = issue_in_east(&store, "scans", &values[0]);
     let untrusted = issue_in_east(&store, "payroll", &values[1]);
     let mut relabelled = untrusted.clone();
@@ -159,10 +163,8 @@ fn a_trusted_origin_is_redeemed_without_a_rule_and_cannot_be_forged() {
     // Objects that have not been replicated from the origin yet must not be treated as lost.
     let pending = issue_in_east(&store, "scans", &values[2]);
     assert_eq!(send(proxy.bootstrap(), &copy, vec![pending.record()]).0, 0);
-    let (folder, away) = (
-        folder_of(&store).join("east"),
-        folder_of(&store).join("away"),
-    );
+    let folder = folder_of(&store).join("east");
+    let away = folder_of(&store).join("away");
     fs::rename(&folder, &away).unwrap();
     proxy.replace(&config);
     assert_held(&proxy, &copy, &["NoTraceInStore", "east/scans/=topic"]);

@@ -16,7 +16,9 @@ fn tickets_of_earlier_buckets_are_redeemed_from_the_new_ones() {
     let topic = kafka.topic("claims", 1, &[]);
     let buckets = || [(); 2].map(|()| Bucket::new(Server::S3sFs));
     let lines = |[age, reference]: &[Bucket; 2]| age.yaml() + &as_reference(&reference.yaml());
-    let (old, new, values) = (buckets(), buckets(), values(3, 100_000));
+    let old = buckets();
+    let new = buckets();
+    let values = values(3, 100_000);
     let mut proxy = Replica::start(kafka, &offloading(&lines(&old)));
     let mut sent = produce(&proxy, &topic, 0, &values[..1]);
     proxy.reload(&(offloading(&lines(&old)) + BY_REFERENCE));
@@ -50,7 +52,8 @@ fn tickets_of_earlier_buckets_are_redeemed_from_the_new_ones() {
 fn a_by_reference_topic_outlives_everything_in_the_expiring_store() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[("cleanup.policy", "compact")]);
-    let (age, reference) = (Store::folder(), Store::folder());
+    let age = Store::folder();
+    let reference = Store::folder();
     let lines = age.yaml() + &as_reference(&reference.yaml());
     let mut proxy = Replica::start(kafka, &(offloading(&lines) + BY_REFERENCE));
     let sent = produce(&proxy, &topic, 0, &values(1, 100_000));

@@ -22,7 +22,8 @@ const DELETE: i8 = 1;
 fn a_retention_that_already_outlives_the_objects_may_grow() {
     let mut deployment = deploy();
     deployment.stores = both_stores(&deployment.store, &deployment.reference);
-    let (topic, two_months) = (deployment.create_topic("", 1, &[MONTH]), "5184000000");
+    let topic = deployment.create_topic("", 1, &[MONTH]);
+    let two_months = "5184000000";
     let explained = deployment.run(&[
         "explain",
         &topic.name,

@@ -58,7 +58,8 @@ fn a_large_record_is_retried_until_the_settings_are_read() {
         );
 
         let patient = producer(&proxy, &topic, OVERSIZED_BYTES).arg("c.message.timeout.ms", 50_000);
-        let (sending, labels) = (patient.spawn(), [("verdict", "refused")]);
+        let sending = patient.spawn();
+        let labels = [("verdict", "refused")];
         eventually(HANG_TIMEOUT, "librdkafka has retried", || {
             (proxy.metrics().sum("produce_batches_total", &labels) >= 3.0).then_some(())
         });
@@ -120,7 +121,8 @@ fn a_replica_with_a_stale_password_makes_only_members_and_acks_0_offload_by_age(
     let create = |suffix, config| {
         kafka.create_topic(&format!("{}{suffix}", deployment.stem), 1, 1, &[config])
     };
-    let (table, dead_letters) = (create("", COMPACTED), create("-dlq", WEEK[0]));
+    let table = create("", COMPACTED);
+    let dead_letters = create("-dlq", WEEK[0]);
     let (user, password) = PLAIN_USER;
     let start = |deployment: &Deployment| {
         Sizegate::builder(&without_login::sasl_address(1))

@@ -82,10 +82,8 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     let kafka = Kafka::shared(VERSION);
     let mut application = Application::new(kafka, protocol);
     let id = application.id.clone();
-    let (repartition, changelog) = (
-        format!("{id}-parts-repartition"),
-        format!("{id}-documents-changelog"),
-    );
+    let repartition = format!("{id}-parts-repartition");
+    let changelog = format!("{id}-documents-changelog");
     let fallback = kafka.topic("lost", 1, &[]).name;
     let mut deployment = deploy(kafka);
     deployment.options = format!("  fallback: {{topic: {fallback}}}\n");

@@ -77,7 +77,8 @@ fn request(topics: &[Vec<Topic>; 2], random: &mut Random) -> [RawProduce; 2] {
 
 /// Returns the byte range of each batch in a frame.
 fn batches(request: &RawProduce, frame: &[u8]) -> Vec<Range<usize>> {
-    let (mut found, mut from) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut from = 0;
     let partitions = request
         .topics
         .iter()

@@ -411,7 +411,8 @@ fn translated(ways: &Ways, frame: &[u8]) -> Vec<u8> {
             .unwrap()
             .to_be_bytes()
     };
-    let (real, ours) = (port(&ways.kafka.bootstrap()), port(&ways.sizegate.node(1)));
+    let real = port(&ways.kafka.bootstrap());
+    let ours = port(&ways.sizegate.node(1));
     let mut out = frame.to_vec();
     let real = [b"127.0.0.1", &real[..]].concat();
     for at in memmem::find_iter(frame, &real) {

@@ -176,10 +176,8 @@ impl Ways {
         direct: &Produced,
         proxied: &mut Produced,
     ) {
-        let (mut layout, version) = (
-            ProduceLayout::default(),
-            i16::from_be_bytes([frame[6], frame[7]]),
-        );
+        let mut layout = ProduceLayout::default();
+        let version = i16::from_be_bytes([frame[6], frame[7]]);
         if (direct.1, proxied.1) != (End::Closed, End::Alive)
             || layout.read(frame, version).is_err()
             || layout.acks != 0
@@ -220,7 +218,8 @@ impl Ways {
             connection.send_bytes(&proxied[piece.clone()]);
             std::thread::sleep(Duration::from_micros(300));
         }
-        let (frame, proxied) = (proxied, hear(connection, HANG_TIMEOUT));
+        let frame = proxied;
+        let proxied = hear(connection, HANG_TIMEOUT);
         let mut direct = produced(&direct, version, &topics[0], case);
         let mut proxied = produced(&proxied, version, &topics[1], case);
         self.close_after_dropping(frame, &topics[1], &direct, &mut proxied);

@@ -94,10 +94,8 @@ fn the_records_that_remain_after_diverting_are_divided_unless_they_have_sequence
 #[test]
 fn sarama_with_its_defaults_delivers_every_line_to_a_topic_with_a_small_limit() {
     let kafka = Kafka::shared(VERSION);
-    let (topic, sizegate) = (
-        kafka.topic("logs", 2, &[("max.message.bytes", "20000")]),
-        Sizegate::start(kafka, RULE),
-    );
+    let topic = kafka.topic("logs", 2, &[("max.message.bytes", "20000")]);
+    let sizegate = Sizegate::start(kafka, RULE);
     let producer = Program::go("defaults")
         .arg("client", "sarama")
         .arg("bootstrap", sizegate.bootstrap());
@@ -172,7 +170,8 @@ fn a_failing_side_topic_gives_retriable_errors_and_does_not_affect_another() {
         .build();
     std::thread::scope(|scope| {
         for (topic, code) in [(&failing, 19); 16].into_iter().chain([(&healthy, 0)]) {
-            let (address, parts) = (sizegate.node(1), [Part::new(topic, records.clone())]);
+            let address = sizegate.node(1);
+            let parts = [Part::new(topic, records.clone())];
             scope.spawn(move || {
                 let result = Connection::open(address).produce(9, -1, &parts).remove(0);
                 assert_eq!(result.code, code, "{result:?}");

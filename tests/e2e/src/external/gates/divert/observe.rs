@@ -25,7 +25,8 @@ fn observe_mode_predicts_whether_a_diversion_fails() {
         ),
         (default, mixed().producer(7, 0, 0), Some("is idempotent")),
     ] {
-        let (main, batch) = (kafka.topic("logs", 1, &[]), batch.build());
+        let main = kafka.topic("logs", 1, &[]);
+        let batch = batch.build();
         let side = side_config
             .map(|config| kafka.create_topic(&format!("{}.oversized", main.name), 1, 1, &[config]));
         let text = eventually(Duration::from_secs(60), "the side topic is checked", || {

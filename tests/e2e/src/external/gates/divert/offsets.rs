@@ -61,7 +61,8 @@ fn a_divided_batch_has_a_base_offset_exactly_if_its_parts_are_consecutive() {
         assert_eq!(response.code, 0, "{response:?}");
         response.base_offset
     };
-    let (mut reported, is_done) = (vec![divide(0)], AtomicBool::new(false));
+    let mut reported = vec![divide(0)];
+    let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let mut other = Connection::open(kafka.bootstrap());

@@ -116,10 +116,8 @@ fn a_placeholder_that_exceeds_a_limit_loses_its_headers_and_then_its_key() {
 #[test]
 fn a_retried_batch_is_stored_once_and_its_record_is_redriven_once() {
     let ((main, side), rules) = (topics(kafka()), rule("{}"));
-    let (sizegate, records) = (
-        Sizegate::start(kafka(), &rules),
-        idempotent(mixed()).build(),
-    );
+    let sizegate = Sizegate::start(kafka(), &rules);
+    let records = idempotent(mixed()).build();
     for _ in 0..2 {
         let response = send(&sizegate, &main, records.clone());
         assert_eq!(

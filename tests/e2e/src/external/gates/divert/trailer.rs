@@ -23,8 +23,10 @@ fn diverting_a_copy_again_replaces_its_trailer_and_keeps_the_clients_headers() {
         "refusal_id",
     ]
     .map(|name| format!("sizegate.{name}"));
-    let (of_0_19_0, of_0_6_0) = (&current[1..], &current[2..]);
-    let (of_0_4_0, of_0_3_0) = (&current[3..], &current[3..9]);
+    let of_0_19_0 = &current[1..];
+    let of_0_6_0 = &current[2..];
+    let of_0_4_0 = &current[3..];
+    let of_0_3_0 = &current[3..9];
     let incomplete = &current[..8];
     let current = &current[..];
     let own = &["trace".to_owned()][..];

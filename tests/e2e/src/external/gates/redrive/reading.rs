@@ -10,7 +10,8 @@ use super::{HIGH, Topics, kafka, large, now_ms, send};
 #[test]
 fn records_before_the_copy_and_other_partitions_are_not_read() {
     let topics = Topics::new(&[]);
-    let (direct, time) = (kafka().bootstrap(), now_ms());
+    let direct = kafka().bootstrap();
+    let time = now_ms();
     // This batch decompresses to 300 MB, which the broker accepts but the commands refuse. A command therefore fails if
     // it reads this batch, which shows the test what was read.
     let unreadable = |timestamp_ms| {

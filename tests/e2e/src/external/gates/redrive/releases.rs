@@ -61,10 +61,8 @@ fn copies_of_0_3_0_return_once_with_their_content_order_and_codec() {
         assert_eq!(record["payload"], "A".repeat(1_500 + index % 2));
         assert!(record["ts"].as_u64().unwrap() >= started_ms);
         let own = ["sizegate.topic", "other", "sizegate.principal", "admin"];
-        let (time, position) = (
-            (TIME + index as i64).to_string(),
-            format!("{}/0/{index}", topics.side.name),
-        );
+        let time = (TIME + index as i64).to_string();
+        let position = format!("{}/0/{index}", topics.side.name);
         let added = [
             "sizegate.original_timestamp",
             &time,

@@ -23,7 +23,8 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
             (0..100).map(|n| kafka.create_topic(&format!("{stem}{n}"), 1, replicas, &configs));
         topics.find(|topic| on_first_broker(&topic.name)).unwrap()
     };
-    let (main, side) = (create("logs", 2, "2"), create("side", 1, "1"));
+    let main = create("logs", 2, "2");
+    let side = create("side", 1, "1");
     let rules = |limit: &str| {
         format!(
             "rules: [{{name: logs, topics: [{}], action: divert, divert: {{topic: {}}}, limits: {{record_bytes: {limit}}}}}]",
@@ -63,7 +64,8 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
     );
     assert_eq!(producer.finish().lines_where("ok", true).len(), 3);
 
-    let (copies, before) = (end(&side.name), end(&main.name));
+    let copies = end(&side.name);
+    let before = end(&main.name);
     let yaml = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\n{}",
         kafka.node(1),

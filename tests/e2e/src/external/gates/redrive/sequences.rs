@@ -54,7 +54,8 @@ fn a_record_with_an_old_event_time_returns_without_flags_after_its_origin_has_de
     // With `zstd`, the broker recompresses the copy and rebuilds its batch. The producer's timestamp must be preserved even then.
     for compression in ["producer", "zstd"] {
         let topics = with_append_time(&[("compression.type", compression)]);
-        let (broker, old_ms) = (kafka().bootstrap(), now_ms() - WEEK_MS - 86_400_000);
+        let broker = kafka().bootstrap();
+        let old_ms = now_ms() - WEEK_MS - 86_400_000;
         topics.send_at(&broker, now_ms() - 60_000, [Record::value("deleted")]);
         topics.send_at(&broker, now_ms() - 30_000, [Record::value("current")]);
         admin::delete_records(&broker, &topics.main.name, 1);

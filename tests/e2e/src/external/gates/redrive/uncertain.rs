@@ -51,7 +51,8 @@ fn deleting_earlier_records_or_those_of_another_partition_needs_no_flag() {
 #[test]
 fn a_deleted_record_with_a_future_timestamp_hides_no_redrive() {
     let topics = Topics::new(&[("segment.bytes", "1048576")]);
-    let (broker, now_ms) = (kafka().bootstrap(), now_ms());
+    let broker = kafka().bootstrap();
+    let now_ms = now_ms();
     topics.send_at(
         &broker,
         now_ms + 1_800_000,

@@ -119,11 +119,9 @@ fn a_whole_family_is_created_even_if_a_member_is_too_small() {
     let stem = unique("whole");
     let sizegate = Sizegate::start(kafka, &families(&format!("{stem}-?"), "enforce"));
     let mut connection = Connection::open(sizegate.bootstrap());
-    let (main, dlt, retry) = (
-        format!("{stem}-a"),
-        format!("{stem}-a-dlt"),
-        format!("{stem}-a-retry-1"),
-    );
+    let main = format!("{stem}-a");
+    let dlt = format!("{stem}-a-dlt");
+    let retry = format!("{stem}-a-retry-1");
     let told = create(
         &mut connection,
         7,

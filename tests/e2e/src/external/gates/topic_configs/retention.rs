@@ -11,7 +11,8 @@ use crate::governed::{create, set};
 #[test]
 fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (stem, folder) = (unique("life"), new_dir("claims"));
+    let stem = unique("life");
+    let folder = new_dir("claims");
     let rules = format!(
         "claim_check:\n  store: file://{}\n  keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]\n\
              rules:\n- name: large\n  topics: ['{stem}-*']\n  limits: {{record_bytes: 64KiB}}\n  action: offload\n  \
@@ -22,7 +23,8 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     let mut connection = Connection::open(sizegate.bootstrap());
     let days = |days: i64| (days * 86_400_000).to_string();
     let week = days(7);
-    let (own, other) = (format!("{stem}-own"), unique("other"));
+    let own = format!("{stem}-own");
+    let other = unique("other");
     for topic in [&own, &other] {
         let configs = [("retention.ms", week.as_str()), ("segment.ms", &week)];
         kafka.create_topic(topic, 1, 1, &configs);
@@ -53,10 +55,8 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     });
     // `explain --set` predicts the same verdicts.
     let config = file(kafka.bootstrap(), &rules);
-    let (new, three_days) = (
-        format!("{stem}-explained"),
-        format!("retention.ms={}", days(3)),
-    );
+    let new = format!("{stem}-explained");
+    let three_days = format!("retention.ms={}", days(3));
     for (topic, change, code, words) in [
         (
             &own,

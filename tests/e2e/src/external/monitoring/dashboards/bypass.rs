@@ -35,7 +35,8 @@ impl Prometheus {
 #[test]
 fn the_query_gives_the_share_of_direct_records_despite_refusals_and_counts_transactions_as_stated()
 {
-    let (guide, port) = (Guide::read("docs/rollout.md"), ports::free_ports(1));
+    let guide = Guide::read("docs/rollout.md");
+    let port = ports::free_ports(1);
     let rules = new_dir("exporter").join("rules.yml");
     std::fs::write(&rules, guide.block("MessagesInPerSec")).unwrap();
     let jars = script("install/kafka-libs.sh", &[LATEST_KAFKA, "exporter"]);
@@ -53,7 +54,8 @@ fn the_query_gives_the_share_of_direct_records_despite_refusals_and_counts_trans
         .map(|name| kafka.create_topic(name, 1, 1, &[]));
     let [proxied, mixed, direct, transactional, _] = &topics;
     let sizegate = Sizegate::start(&kafka, "limits: {record_bytes: 64KiB}");
-    let (proxy, broker) = (sizegate.bootstrap(), kafka.bootstrap());
+    let proxy = sizegate.bootstrap();
+    let broker = kafka.bootstrap();
     // Prometheus ignores the first value of a series, so all of them must exist before the traffic.
     for topic in &topics {
         assert_eq!(

@@ -78,10 +78,8 @@ fn totals_are_exact_across_restarts_and_gaps() {
 #[test]
 fn a_topics_first_violations_are_drawn_and_a_gap_in_the_scrapes_is_not() {
     let violations = r#"violations_total{topic="orders",gate="record",action="reject"}"#;
-    let (panel, labels) = (
-        "\"Violations by gate\"",
-        r#"{gate="record",action="reject"}"#,
-    );
+    let panel = "\"Violations by gate\"";
+    let labels = r#"{gate="record",action="reject"}"#;
     assert_shows(panel, 10, &[(violations, "_x10 30x20")], &[(labels, 0.5)]);
     assert_shows(panel, 20, &[(violations, "_x10 30x20")], &[(labels, 0.0)]);
     let gap = "30x8 stale 30x20";

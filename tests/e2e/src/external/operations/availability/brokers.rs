@@ -140,10 +140,8 @@ fn check_finds_bootstrap_servers_of_different_clusters() {
 
 #[test]
 fn failing_over_to_another_cluster_is_logged_and_the_old_topics_are_dropped() {
-    let (first, kafka) = (
-        Broker::healthy(&[("only-in-first", 1, 1000)]),
-        Kafka::shared(KAFKA_VERSIONS[0]),
-    );
+    let first = Broker::healthy(&[("only-in-first", 1, 1000)]);
+    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
     let servers = format!("{},{}", first.bootstrap(), kafka.bootstrap());
     let sizegate = Sizegate::builder(&servers)
         .cluster("admin: {refresh_interval: 1h}")

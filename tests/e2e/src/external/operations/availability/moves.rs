@@ -210,7 +210,9 @@ fn the_guide_moves_the_clients_and_keeps_mirrored_tickets_redeemable() {
         assert_eq!(response[0].code, 0, "{response:?}");
     }
 
-    let (mut trust, mut first, mut moved) = (String::new(), Some(first), mirrored);
+    let mut trust = String::new();
+    let mut first = Some(first);
+    let mut moved = mirrored;
     for mut step in guide.steps() {
         match step.title.as_str() {
             "Preparing the new cluster" => {

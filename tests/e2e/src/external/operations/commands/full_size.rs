@@ -9,7 +9,8 @@ use super::site::Site;
 
 /// Runs a command, and asserts that it downloads at most 1.2 times `data_bytes` from the broker.
 fn read(site: &Site, command: &str, data_bytes: u64, code: i32, words: &str) {
-    let (started, before) = (SystemTime::now(), site.broker_link.traffic_bytes().1);
+    let started = SystemTime::now();
+    let before = site.broker_link.traffic_bytes().1;
     site.run(command).assert(code, words);
     let ratio = (site.broker_link.traffic_bytes().1 - before) as f64 / data_bytes as f64;
     let seconds = started.elapsed().unwrap_or(Duration::ZERO).as_secs_f64();

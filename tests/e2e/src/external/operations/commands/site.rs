@@ -99,7 +99,9 @@ impl Site {
         // The proxy must know this family from its start. Small limits keep a probe short.
         let orders = kafka.create_topic("orders", 2, 1, &[("max.message.bytes", "100000")]);
         kafka.create_topic("orders-dlt", 1, 1, &[]);
-        let (bucket, reference, dir) = (Bucket::new(server), Store::folder(), new_dir("commands"));
+        let bucket = Bucket::new(server);
+        let reference = Store::folder();
+        let dir = new_dir("commands");
         let (store_link, linked) = bucket.behind_link();
         let policy = |store: &str| {
             format!(

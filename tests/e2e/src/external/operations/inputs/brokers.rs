@@ -37,7 +37,8 @@ fn ca(kafka: &Kafka) -> String {
 }
 
 fn identity(kafka: &Kafka, leaf: &str) -> String {
-    let (cert, key) = (kafka.certs().cert(leaf), kafka.certs().key(leaf));
+    let cert = kafka.certs().cert(leaf);
+    let key = kafka.certs().key(leaf);
     format!("cert_file: {}, key_file: {}", cert.display(), key.display())
 }
 
@@ -114,8 +115,10 @@ fn the_control_planes_certificate_is_never_presented_for_clients() {
 
 #[test]
 fn check_finds_that_only_the_control_plane_can_connect_and_its_fix_helps() {
-    let (kafka, folder) = (broker(), Folder::new());
-    let (ca, identity) = (ca(kafka), identity(kafka, "client"));
+    let kafka = broker();
+    let folder = Folder::new();
+    let ca = ca(kafka);
+    let identity = identity(kafka, "client");
     let finding = |tls: &str| {
         let yaml = format!(
             "cluster: {{bootstrap_servers: ['{}'], tls: {{{tls}}}, admin: {{tls: {{{identity}}}}}}}",
@@ -135,7 +138,8 @@ fn check_finds_that_only_the_control_plane_can_connect_and_its_fix_helps() {
 
 #[test]
 fn the_control_planes_certificate_is_reloaded() {
-    let (kafka, folder) = (broker(), Folder::new());
+    let kafka = broker();
+    let folder = Folder::new();
     let install = |leaf: &str| {
         std::fs::copy(kafka.certs().store(leaf), folder.0.join("own.pem")).unwrap();
     };
@@ -174,7 +178,8 @@ fn the_control_planes_certificate_is_reloaded() {
 
 #[test]
 fn broker_certificates_that_other_clients_accept_work_once_reissued_as_advised() {
-    let (kafka, folder) = (broker(), Folder::new());
+    let kafka = broker();
+    let folder = Folder::new();
     folder.shell(MAKE_CERTIFICATES);
     let mut installed = 0;
     let mut check = |ca_file: &str| {

@@ -39,7 +39,8 @@ fn a_regular_expression_written_as_a_glob_is_reported_and_both_fixes_work() {
         [""; 0]
     );
 
-    let (kafka, orders) = (Kafka::shared("4.3.0"), unique("orders"));
+    let kafka = Kafka::shared("4.3.0");
+    let orders = unique("orders");
     for name in [orders.clone(), format!("{orders}-eu")] {
         kafka.create_topic(&name, 1, 1, &[]);
     }

@@ -52,7 +52,8 @@ fn logged_in_as(user: &str, password: &str) -> Sizegate {
 
 #[test]
 fn a_rotated_password_file_is_applied_without_a_restart() {
-    let (user, folder) = (unique("erin"), Folder::new());
+    let user = unique("erin");
+    let folder = Folder::new();
     set_password(&user, "first");
     let file = folder.write("password", "first\n");
     let proxy = logged_in_as(&user, &format!("password_file: {file}"));

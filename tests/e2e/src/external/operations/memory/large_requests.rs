@@ -56,10 +56,8 @@ fn a_request_above_the_brokers_limit_is_delivered_except_for_a_batch_that_cannot
         LATEST_KAFKA,
         KafkaOptions::default().property("socket.request.max.bytes", "1046528"),
     );
-    let (topic, proxy) = (
-        kafka.topic("socket", 3, &LARGE),
-        Sizegate::start(&kafka, ""),
-    );
+    let topic = kafka.topic("socket", 3, &LARGE);
+    let proxy = Sizegate::start(&kafka, "");
     let part = |index, bytes| Part::at(&topic, index, batch_of_bytes(bytes).build());
     let results = eventually(HANG_TIMEOUT, "the broker's limit is known", || {
         let mut connection = Connection::open(proxy.node(1));
@@ -93,10 +91,8 @@ fn a_request_above_the_brokers_limit_is_delivered_except_for_a_batch_that_cannot
 #[test]
 fn the_parts_of_a_request_are_judged_one_by_one_and_keep_their_place_in_the_pipeline() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (free, checked) = (
-        kafka.topic("free", 2, &LARGE),
-        kafka.topic("checked", 4, &[]),
-    );
+    let free = kafka.topic("free", 2, &LARGE);
+    let checked = kafka.topic("checked", 4, &[]);
     let proxy = sidecar(
         kafka,
         "rules: [{name: r, topics: ['checked*'], limits: {record_bytes: 64KiB}}]",
@@ -181,15 +177,14 @@ fn a_batch_above_the_memory_limit_is_refused_for_memory_only_if_its_records_must
 #[test]
 fn concurrent_requests_that_each_need_a_large_window_are_all_accepted() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (topic, proxy) = (
-        kafka.topic("windows", 1, &LARGE),
-        sidecar(kafka, "limits: {record_bytes: 64KiB}"),
-    );
+    let topic = kafka.topic("windows", 1, &LARGE);
+    let proxy = sidecar(kafka, "limits: {record_bytes: 64KiB}");
     // The first batch fits in an ordinary request. The second is so large that its request takes memory from the large pool.
     let batches = [900_000, 2_000_000].map(batches::zstd_large_window);
     std::thread::scope(|scope| {
         for records in batches.iter().cycle().take(24) {
-            let (address, parts) = (proxy.node(1), [Part::new(&topic, records.clone())]);
+            let address = proxy.node(1);
+            let parts = [Part::new(&topic, records.clone())];
             scope.spawn(move || {
                 let results = Connection::open(address).produce(9, -1, &parts);
                 assert_eq!(results[0].code, 0, "{results:?}");

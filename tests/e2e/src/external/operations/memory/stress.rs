@@ -99,7 +99,8 @@ impl Load {
 
     /// Waits for a response. Panics if the queue stalls, or if more than [`MAX_OVERTAKING`] requests are answered first.
     fn await_turn(&self, stream: &TcpStream) {
-        let (first, mut moved) = (self.turns.load(Relaxed), (0, Instant::now()));
+        let first = self.turns.load(Relaxed);
+        let mut moved = (0, Instant::now());
         stream
             .set_read_timeout(Some(Duration::from_millis(200)))
             .unwrap();
@@ -130,7 +131,8 @@ impl Load {
         wait: Wait,
         mut random: Random,
     ) {
-        let (succeed, mut connection) = (self.expect_success("producer", topic), self.connect());
+        let succeed = self.expect_success("producer", topic);
+        let mut connection = self.connect();
         // Wait for the connection to the broker first, as a real client does. The handshake then does not count towards the first
         // Produce request's timeout.
         connection.api_versions("stress", "1");
@@ -157,9 +159,11 @@ impl Load {
     /// Fetches these offsets in turn on one connection. Reads each response slowly, in pieces of 64 KiB that
     /// are `interval` apart.
     fn consume(&self, topic: &Topic, offsets: &[i64], interval: Duration) -> std::io::Result<()> {
-        let (succeed, connection) = (self.expect_success("consumer", topic), self.connect());
+        let succeed = self.expect_success("consumer", topic);
+        let connection = self.connect();
         let mut delivered = 0;
-        let (mut stream, mut piece) = (connection.stream(), vec![0; 64 * 1024]);
+        let mut stream = connection.stream();
+        let mut piece = vec![0; 64 * 1024];
         let mut poll = || -> std::io::Result<()> {
             stream.write_all(&frame(
                 &fetch(topic, 8, offsets[delivered % offsets.len()]),
@@ -257,10 +261,8 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         let responses = client.produce(9, -1, &[Part::at(topic, partition, batch.clone())]);
         assert_eq!(responses[0].code, 0, "{responses:?}");
     };
-    let (small, usual) = (
-        batches::ordinary(Codec::None, 1_000),
-        batches::ordinary(Codec::Lz4, 2_000_000),
-    );
+    let small = batches::ordinary(Codec::None, 1_000);
+    let usual = batches::ordinary(Codec::Lz4, 2_000_000);
     let plain = batches::ordinary(Codec::None, 900_000);
     (0..16).for_each(|index| send(&backlog, index % 8, &plain));
     // In a sidecar, these requests are the largest that can be buffered.
@@ -272,7 +274,8 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         large.iter().for_each(|batch| send(&values, 0, batch));
         store.set_persistent_fault("PUT", Some(Fault::Delayed));
     }
-    let (valid, expanding) = (batches::valid(), &batches::expanding());
+    let valid = batches::valid();
+    let expanding = &batches::expanding();
     let mixed = &[Codec::None, Codec::Lz4].map(|codec| {
         batch([Record::filled(100), Record::random(700_000, 1)])
             .codec(codec)
@@ -281,7 +284,8 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     // Divert one record now, so that the proxy opens its connection for the side topic before hundreds of TLS
     // handshakes keep the broker busy.
     send(&diverted, 0, &mixed[0]);
-    let (diverted, pid) = (&diverted, proxy.process().pid());
+    let diverted = &diverted;
+    let pid = proxy.process().pid();
     let expensive = [
         batches::empty_records(MIB),
         batches::empty_records(4 * MIB),
@@ -298,8 +302,14 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     let seed = env_number("SIZEGATE_STRESS_SEED", 1);
     let random = |index: u64| Random(seed * 1_000 + index + 1);
     let duration = Duration::from_secs(env_number("SIZEGATE_STRESS_SECONDS", 5));
-    let (checked, values, backlog, admin) = (&checked, &values, &backlog, proxy.admin());
-    let (valid, expensive, large, plain) = (&valid, &expensive, &large, &plain);
+    let checked = &checked;
+    let values = &values;
+    let backlog = &backlog;
+    let admin = proxy.admin();
+    let valid = &valid;
+    let expensive = &expensive;
+    let large = &large;
+    let plain = &plain;
     let mut peak = Footprint::default();
     // All remaining clients connect at once, while the first of them are already sending.
     let slowest = scope(|scope| {
@@ -389,7 +399,8 @@ fn stress(limit_mib: usize, store: Option<S3>) {
                 .unwrap()
             });
         }
-        let (started, mut slowest) = (Instant::now(), Duration::ZERO);
+        let started = Instant::now();
+        let mut slowest = Duration::ZERO;
         while started.elapsed() < duration || !load.unserved.lock().unwrap().is_empty() {
             assert!(
                 started.elapsed() < duration + HANG_TIMEOUT,

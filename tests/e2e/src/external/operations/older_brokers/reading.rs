@@ -23,7 +23,9 @@ const VERSIONS: Versions = &[
 
 #[test]
 fn a_missing_last_offset_is_explained_and_affects_only_its_own_topic() {
-    let (kafka, store, stem) = (Kafka::shared(LATEST_KAFKA), Store::folder(), unique("ends"));
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
+    let stem = unique("ends");
     // These are more topics than are read at a time.
     let topics =
         Vec::from_iter((0..10).map(|n| kafka.create_topic(&format!("{stem}-{n}"), 1, 1, &[])));
@@ -57,7 +59,8 @@ fn a_missing_last_offset_is_explained_and_affects_only_its_own_topic() {
         (2, 2),
         "{scanned:?} {collected:?}"
     );
-    let (scanned, collected) = (scanned.json(), collected.json());
+    let scanned = scanned.json();
+    let collected = collected.json();
     for said in [
         &scanned["error"],
         &scanned["incomplete"],

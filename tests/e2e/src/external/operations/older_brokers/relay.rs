@@ -49,7 +49,8 @@ impl OldBrokers {
             fetched_bytes: AtomicUsize::new(0),
         });
         for broker in brokers {
-            let (shared, broker) = (Arc::clone(&relay), broker.clone());
+            let shared = Arc::clone(&relay);
+            let broker = broker.clone();
             let address = tcp::listen(move |client| shared.serve(client, &broker));
             relay.ports.lock().unwrap().push(address.port());
         }

@@ -42,7 +42,8 @@ impl World {
             let node = 1 + random.below(BROKERS as u64) as i32;
             let short = random.below(5_000);
             let long = 500 + random.below(11_500);
-            let (fault, started) = (random.below(10), now_ms());
+            let fault = random.below(10);
+            let started = now_ms();
             // Faults 8 and 9 only change a limit. That must not lose any record, so they do not end the healthy period.
             if fault < 8 {
                 lock(&self.healthy).extend(recovered.take().map(|since| since..started));

@@ -30,7 +30,8 @@ impl<'a> Progress<'a> {
     pub(super) fn failure(&mut self) -> Option<String> {
         let file_bytes = fs::metadata(&self.file).map_or(0, |file| file.len());
         if file_bytes > self.file_bytes {
-            (self.file_bytes, self.grew_at) = (file_bytes, Instant::now());
+            self.file_bytes = file_bytes;
+            self.grew_at = Instant::now();
         }
         let problem = if !self.client.is_running() {
             "exited"
@@ -39,7 +40,8 @@ impl<'a> Progress<'a> {
         } else {
             return None;
         };
-        let (file, log) = (self.file.display(), self.client.output_tail());
+        let file = self.file.display();
+        let log = self.client.output_tail();
         Some(format!(
             "the client that writes {file} has {problem}\n{log}"
         ))

@@ -22,7 +22,8 @@ pub(super) struct Sample {
 
 impl fmt::Display for Sample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (rss, heap) = (mib(self.rss_bytes), mib(self.heap_bytes));
+        let rss = mib(self.rss_bytes);
+        let heap = mib(self.heap_bytes);
         write!(
             f,
             "RSS {rss}, heap {heap}, {} descriptors",
@@ -83,7 +84,8 @@ impl Usage {
             return wrong;
         }
         // The first quarter is warm-up. The margins allow for clients that reconnect.
-        let (before, after) = (self.median(1), self.median(3));
+        let before = self.median(1);
+        let after = self.median(3);
         for (what, before, after, margin) in [
             ("RSS", before.rss_bytes, after.rss_bytes, 4 * MIB),
             ("heap", before.heap_bytes, after.heap_bytes, 2 * MIB),

@@ -37,7 +37,8 @@ pub fn tutorial(reader: &mut Reader) {
         if step.title != "Tutorial" {
             step.unknown();
         }
-        let (dir, first_port) = (reader.terminal.dir.clone(), ports::free_ports(12));
+        let dir = reader.terminal.dir.clone();
+        let first_port = ports::free_ports(12);
         let terminal = Terminal {
             replacements: vec![
                 ("localhost:9092", reader.kafka.bootstrap()),

@@ -21,7 +21,8 @@ fn ship_long_lines(reader: &mut Reader, step: &str) {
     let bytes = replace(&mut applications.traffic("logs").oversized_bytes, 9_900_000);
     applications.send_backlogs(step);
     applications.traffic("logs").oversized_bytes = bytes;
-    (applications.clients, applications.settings) = (clients, settings);
+    applications.clients = clients;
+    applications.settings = settings;
 }
 
 /// Removes sizegate. No step may lose a record, and every acknowledged record must be in its topic at the end.

@@ -79,7 +79,8 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
 /// Configures sizegate to observe the topic. Makes only the changes that the step asks for, so the next backlog fails if the
 /// step omits a necessary change.
 fn observe(reader: &mut Reader, step: &mut Step, choices: Choices) {
-    let (topic, mut lines) = (choices.topic, step.take("yaml"));
+    let topic = choices.topic;
+    let mut lines = step.take("yaml");
     let has_rule = reader.has_rule(topic);
     reader.edit(|file| {
         if choices.keeps_other_rules {
@@ -103,7 +104,8 @@ fn observe(reader: &mut Reader, step: &mut Step, choices: Choices) {
 
 fn choose_limits(reader: &mut Reader, step: &mut Step, choices: Choices) {
     let suggested = reader.terminal.follow(step, 0);
-    let (topic, mut rule) = (choices.topic, step.take("yaml"));
+    let topic = choices.topic;
+    let mut rule = step.take("yaml");
     if choices.takes_suggestion {
         let start = suggested.find(&format!("  - name: \"{topic}\"")).unwrap();
         let lines = suggested[start..].lines().enumerate();

@@ -89,7 +89,8 @@ fn consumers_wait_for_a_missing_object_and_the_log_names_the_grace_period() {
 fn a_group_receives_the_values_that_were_compressed_and_uploaded_again() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let site = Site::without_fallback_topic(kafka, "5s");
-    let (proxy, terminal) = (&site.replicas[0], &site.terminal);
+    let proxy = &site.replicas[0];
+    let terminal = &site.terminal;
     let create = Guide::read("docs/claim-check.md").block("--topic scans.claim.missing");
     terminal.run(&create.replace("localhost:9092", &proxy.bootstrap()), 0);
     let fallback = format!("{}.claim.missing", site.topic.name);
@@ -98,7 +99,8 @@ fn a_group_receives_the_values_that_were_compressed_and_uploaded_again() {
     assert_eq!(retention_ms, (30 * 86_400_000_u64).to_string());
 
     // Each value is the start of one file.
-    let (json, file) = (text(1, 301_000), terminal.dir.join("values.json"));
+    let json = text(1, 301_000);
+    let file = terminal.dir.join("values.json");
     fs::write(&file, &json).unwrap();
     let sizes = [300_000, 300_100, 300_200, 300_300, 300_400];
     let values = sizes.map(|bytes| json[..bytes].to_vec());
@@ -125,7 +127,8 @@ fn a_group_receives_the_values_that_were_compressed_and_uploaded_again() {
     fs::write(terminal.dir.join("object"), object).unwrap();
     terminal.run(&format!("rclone copyto --ignore-times object {altered}"), 0);
 
-    let (group, of) = (unique("group"), |offset: usize| digests[offset].clone());
+    let group = unique("group");
+    let of = |offset: usize| digests[offset].clone();
     assert_eq!(site.receive(&group, 3), [0, 2, 4].map(of));
 
     let started = terminal.run("date -u +%FT%T.%3NZ", 0);

@@ -163,7 +163,8 @@ fn another_replica_is_admitted_but_this_replicas_own_address_is_not() {
 #[test]
 fn commands_and_peers_on_another_host_say_why_they_are_refused() {
     let kafka = guarded();
-    let (proxy, topic) = (Sizegate::start(kafka, ""), kafka.topic("remote", 1, &[]));
+    let proxy = Sizegate::start(kafka, "");
+    let topic = kafka.topic("remote", 1, &[]);
     assert_eq!(write(&mut Connection::open(proxy.node(1)), &topic), Some(0));
     let admin = proxy.admin();
     let remote = tcp::listen(move |client| {

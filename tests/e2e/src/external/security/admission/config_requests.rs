@@ -33,7 +33,8 @@ fn raise(connection: &mut Connection, api: Api, name: &str) -> (i16, String) {
     } else {
         "max.message.bytes"
     });
-    let (name, value) = (text(name), Some(text(TOO_LARGE)));
+    let name = text(name);
+    let value = Some(text(TOO_LARGE));
     let (code, message) = match api {
         Api::Create => {
             let config = create::CreatableTopicConfig::default()
@@ -87,8 +88,10 @@ fn governing_proxy() -> Sizegate {
 
 #[test]
 fn a_user_without_acls_gets_the_answers_of_a_direct_connection() {
-    let (kafka, proxy) = (guarded(), governing_proxy());
-    let (existing, absent) = (kafka.topic("governed", 1, &[]).name, unique("absent"));
+    let kafka = guarded();
+    let proxy = governing_proxy();
+    let existing = kafka.topic("governed", 1, &[]).name;
+    let absent = unique("absent");
     let [mut direct, mut proxied] = [kafka.sasl_bootstrap(), proxy.node(1)]
         .map(|address| logged_in(Connection::open(address), "stranger"));
     let mut cases = vec![(Api::Create, "__cluster_metadata")];
@@ -119,7 +122,8 @@ fn a_user_without_acls_gets_the_answers_of_a_direct_connection() {
 
 #[test]
 fn a_user_who_may_alter_or_create_but_not_describe_gets_the_explanation_and_nothing_changes() {
-    let (kafka, proxy) = (guarded(), governing_proxy());
+    let kafka = guarded();
+    let proxy = governing_proxy();
     let existing = kafka
         .topic("governed", 1, &[("retention.ms", "123456789")])
         .name;

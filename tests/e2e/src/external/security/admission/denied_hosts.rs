@@ -45,7 +45,8 @@ fn config(more: &str) -> String {
 
 #[test]
 fn a_denied_user_is_shut_out_at_that_address_or_network_only_and_in_any_mode() {
-    let (kafka, topic) = (guarded(), shared_topic());
+    let kafka = guarded();
+    let topic = shared_topic();
     deny_ann(&topic, "127.0.1.2");
     deny_ann(&topic, "127.0.2.0/24");
     for mode in ["enforce", "observe"] {
@@ -83,7 +84,8 @@ fn a_denied_user_is_shut_out_at_that_address_or_network_only_and_in_any_mode() {
 #[test]
 fn open_connections_follow_new_and_deleted_acls_and_reloads() {
     const SOURCE: &str = "127.0.3.2";
-    let (kafka, topic) = (guarded(), shared_topic());
+    let kafka = guarded();
+    let topic = shared_topic();
     let file = ConfigFile::new(&config(""));
     let mut proxy = file.builder(&kafka.sasl_bootstrap()).start();
     let address = proxy.node(1);
@@ -119,7 +121,8 @@ fn open_connections_follow_new_and_deleted_acls_and_reloads() {
 
 #[test]
 fn the_address_is_that_of_the_proxy_header() {
-    let (kafka, topic) = (guarded(), shared_topic());
+    let kafka = guarded();
+    let topic = shared_topic();
     deny_ann(&topic, "192.0.2.4");
     let file = ConfigFile::new(&config(
         "listener: {proxy_protocol: {trusted_networks: [127.0.0.1/32]}}",
@@ -134,7 +137,8 @@ fn the_address_is_that_of_the_proxy_header() {
 
 #[test]
 fn no_request_passes_when_the_brokers_start_after_the_client_has_connected() {
-    let (kafka, topic) = (guarded(), shared_topic());
+    let kafka = guarded();
+    let topic = shared_topic();
     deny_ann(&topic, "127.0.5.2");
     let (bootstrap, is_up) = late(kafka.sasl_bootstrap());
     let file = ConfigFile::new(&config(""));
@@ -150,7 +154,8 @@ fn no_request_passes_when_the_brokers_start_after_the_client_has_connected() {
 #[test]
 fn only_a_missing_permission_on_the_cluster_is_logged_and_everyone_is_then_served() {
     const WARNING: &str = "lacks Describe on the cluster";
-    let (kafka, topic) = (guarded(), shared_topic());
+    let kafka = guarded();
+    let topic = shared_topic();
     deny_ann(&topic, "127.0.6.2");
     let file = ConfigFile::new(&config("").replace("username: proxy", "username: limited"));
     let mut proxy = file.builder(&kafka.sasl_bootstrap()).start();
@@ -202,7 +207,8 @@ fn delete_after_raw_tokens(source: &str, server: &str, topic: &Topic) -> Option<
 
 #[test]
 fn a_login_with_raw_tokens_is_screened_before_any_request_can_pass_as_a_token() {
-    let (kafka, topic) = (guarded(), shared_topic());
+    let kafka = guarded();
+    let topic = shared_topic();
     grant("ann", &format!("Delete on `{}`", topic.name));
     deny_ann(&topic, "127.0.7.2");
     let proxy = ConfigFile::new(&config(""))
@@ -233,7 +239,9 @@ fn a_login_with_raw_tokens_is_screened_before_any_request_can_pass_as_a_token() 
 
 #[test]
 fn an_acl_for_the_network_of_all_hosts_is_left_to_the_broker() {
-    let (kafka, open, closed) = (guarded(), shared_topic(), shared_topic());
+    let kafka = guarded();
+    let open = shared_topic();
+    let closed = shared_topic();
     // Another user, so that a failure shuts out no other test's clients.
     for topic in [&open, &closed] {
         grant("everywhere", &format!("Write on `{}`", topic.name));
@@ -257,7 +265,8 @@ fn an_acl_for_the_network_of_all_hosts_is_left_to_the_broker() {
 #[test]
 fn a_network_that_cannot_be_parsed_is_logged_once_and_the_advised_form_is_applied() {
     const NETWORK: &str = "127.000.009.002/31";
-    let (kafka, topic) = (guarded(), shared_topic());
+    let kafka = guarded();
+    let topic = shared_topic();
     deny_ann(&topic, NETWORK);
     let proxy = ConfigFile::new(&config(""))
         .builder(&kafka.sasl_bootstrap())

@@ -40,7 +40,8 @@ fn is_reported(bootstrap: &str, admin: &str, bind: &str) -> bool {
 
 #[test]
 fn sizegate_does_not_start_if_the_brokers_require_no_sasl() {
-    let (kafka, certs) = (guarded(), guarded().certs());
+    let kafka = guarded();
+    let certs = guarded().certs();
     let [ca, cert, key] = [certs.ca(), certs.cert("server"), certs.key("server")];
     let mutual_tls = format!(
         "listener: {{tls: {{cert_file: {}, key_file: {}, client_ca_file: {}}}}}",
@@ -92,7 +93,8 @@ fn plain_check_only_warns_and_contacts_nobody() {
 
 #[test]
 fn a_sidecar_on_loopback_uses_the_certificate() {
-    let (kafka, file) = (guarded(), ConfigFile::new(&cluster("")));
+    let kafka = guarded();
+    let file = ConfigFile::new(&cluster(""));
     let proxy = file.builder(&kafka.tls_bootstrap()).start();
     let topic = kafka.topic("sidecar", 1, &[]);
     assert_eq!(write(&mut Connection::open(proxy.node(1)), &topic), Some(0));
@@ -117,7 +119,8 @@ fn a_loopback_listener_with_the_proxy_protocol_is_no_sidecar() {
 
 #[test]
 fn a_certificate_for_the_control_plane_alone_is_not_shared() {
-    let (kafka, ca) = (guarded(), guarded().certs().ca());
+    let kafka = guarded();
+    let ca = guarded().certs().ca();
     let file = ConfigFile::new(&format!(
         "cluster: {{tls: {{ca_file: {}}}, admin: {{{}}}}}",
         ca.display(),
@@ -130,7 +133,8 @@ fn a_certificate_for_the_control_plane_alone_is_not_shared() {
 
 #[test]
 fn ignore_admits_every_client_and_a_reload_cannot_remove_it() {
-    let (kafka, file) = (guarded(), ConfigFile::new(&(cluster("") + IGNORE)));
+    let kafka = guarded();
+    let file = ConfigFile::new(&(cluster("") + IGNORE));
     let mut proxy = start_public(&file, &kafka.tls_bootstrap());
     proxy.wait_until_ready();
     let topic = kafka.topic("ignored", 1, &[]);
@@ -143,7 +147,8 @@ fn ignore_admits_every_client_and_a_reload_cannot_remove_it() {
 
 #[test]
 fn brokers_without_sasl_that_start_late_serve_nobody_until_the_finding_is_ignored() {
-    let (kafka, file) = (guarded(), ConfigFile::new(&cluster("")));
+    let kafka = guarded();
+    let file = ConfigFile::new(&cluster(""));
     let (bootstrap, is_up) = late(kafka.tls_bootstrap());
     let mut proxy = start_public(&file, &bootstrap.to_string());
     proxy.log_line(&["sizegate is listening"]);

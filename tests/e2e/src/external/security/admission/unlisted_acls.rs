@@ -158,8 +158,10 @@ fn an_authorizer_that_cannot_list_delays_nobody_and_a_brief_failure_admits_no_de
 #[test]
 fn a_listing_that_is_cut_off_or_hangs_delays_only_the_first_clients() {
     for hangs in [false, true] {
-        let (broker, topic) = (guarded().bootstrap(), guarded().topic("cut-off", 1, &[]));
-        let (listings, server) = (Arc::new(AtomicUsize::new(0)), broker.clone());
+        let broker = guarded().bootstrap();
+        let topic = guarded().topic("cut-off", 1, &[]);
+        let listings = Arc::new(AtomicUsize::new(0));
+        let server = broker.clone();
         let counted = Arc::clone(&listings);
         let relay = tcp::listen(move |client| {
             let requests = |from: &TcpStream, to: &TcpStream| loop {

@@ -30,7 +30,8 @@ fn own_address(connection: &Connection) -> String {
 #[test]
 fn both_versions_from_haproxy_give_the_clients_address_on_every_port() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
-    let (small, large) = (kafka.topic("small", 1, &[]), kafka.topic("large", 1, &[]));
+    let small = kafka.topic("small", 1, &[]);
+    let large = kafka.topic("large", 1, &[]);
     let rule = format!(
         "rules: [{{name: small, topics: [{}], {LIMIT}}}]",
         small.name

@@ -115,7 +115,8 @@ fn token(claims: &str) -> String {
 
 fn forms() -> Vec<(&'static str, &'static str, String)> {
     let ((alice, password), bob) = (PLAIN_USER, SCRAM_256_USER.0);
-    let (erin, other) = (token(r#""sub":"erin""#), token(r#""sub":"other""#));
+    let erin = token(r#""sub":"erin""#);
+    let other = token(r#""sub":"other""#);
     let padding = "x".repeat(100_000);
     let plain = [
         format!("\0{alice}\0{password}"),

@@ -76,10 +76,8 @@ fn the_subject_of_an_accepted_token_selects_rules_and_survives_reauthentication(
 fn a_rejected_token_sets_no_principal_and_does_not_count_as_a_login() {
     let topic = oauth::kafka().topic("rejected", 1, &[]);
     let sizegate = before_oauth().yaml(&rules("billing")).start();
-    let (billing, shipping) = (
-        Client::named("billing").token(),
-        Client::named("shipping").token(),
-    );
+    let billing = Client::named("billing").token();
+    let shipping = Client::named("shipping").token();
     let (claims, _) = billing.rsplit_once('.').unwrap();
     let (_, other_signature) = shipping.rsplit_once('.').unwrap();
     let rejected = || {
@@ -170,7 +168,8 @@ fn only_the_listed_subjects_receive_original_values() {
 #[test]
 fn the_control_plane_reconnects_if_its_token_gets_another_subject() {
     use std::time::{Duration, Instant};
-    let (first, file) = (Client::unique("before"), new_dir("token").join("token"));
+    let first = Client::unique("before");
+    let file = new_dir("token").join("token");
     first.set_lifetime_seconds(6);
     let expired = Instant::now() + Duration::from_secs(7);
     std::fs::write(&file, first.token()).unwrap();

@@ -51,11 +51,9 @@ impl Cluster {
             ..KafkaOptions::default()
         };
         let options = options.with_acls_except_for(&[]);
-        let (kafka, store, dir) = (
-            Kafka::start(LATEST_KAFKA, options),
-            Store::folder(),
-            new_dir("permissions"),
-        );
+        let kafka = Kafka::start(LATEST_KAFKA, options);
+        let store = Store::folder();
+        let dir = new_dir("permissions");
         let everything = "Describe, DescribeConfigs, Read, Write, Create, Delete and AlterConfigs on all topics, \
                           Describe and DescribeConfigs on the cluster";
         Acl::named_in(everything, USER)

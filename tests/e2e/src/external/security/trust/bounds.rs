@@ -11,7 +11,8 @@ use crate::trust::{TOPIC_AUTHORIZATION_FAILED, large, objects};
 #[test]
 fn at_most_48_pipelined_requests_are_uploaded_or_diverted_after_a_revocation() {
     for action in ["offload", "divert"] {
-        let (topic, store) = (secured().topic("pipelined", 1, &[]), Store::folder());
+        let topic = secured().topic("pipelined", 1, &[]);
+        let store = Store::folder();
         let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
         let rules = format!(
             "rules: [{{name: r, topics: [{}], limits: {{record_bytes: 64KiB}}, action: {action}}}]\n",
@@ -38,7 +39,8 @@ fn at_most_48_pipelined_requests_are_uploaded_or_diverted_after_a_revocation() {
 #[test]
 fn nothing_is_uploaded_or_diverted_a_second_after_a_revocation() {
     for action in ["offload", "divert"] {
-        let (topic, store) = (secured().topic("revoked", 1, &[]), Store::folder());
+        let topic = secured().topic("revoked", 1, &[]);
+        let store = Store::folder();
         let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
         let rules = format!(
             "rules: [{{name: r, topics: [{}], limits: {{record_bytes: 64KiB}}, action: {action}}}]\n",
@@ -59,7 +61,8 @@ fn nothing_is_uploaded_or_diverted_a_second_after_a_revocation() {
 
 #[test]
 fn a_client_without_a_login_cannot_keep_an_incomplete_produce_request_buffered() {
-    let (topic, store) = (secured().topic("incomplete", 1, &[]), Store::folder());
+    let topic = secured().topic("incomplete", 1, &[]);
+    let store = Store::folder();
     let sizegate = secured_proxy(&store, "limits: {record_bytes: 64KiB}\n");
     let request = frame(&produce_request(None, -1, &[large(&topic, 0)]), 9, 1, None);
     let mut connection = Connection::open(sizegate.node(1));

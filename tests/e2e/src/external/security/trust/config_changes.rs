@@ -142,7 +142,8 @@ fn simultaneous_changes_to_one_family_are_serialized() {
         let member = kafka
             .create_topic(&format!("{main}-dlt"), 1, 1, &[(MAX, "3000000")])
             .name;
-        let (start, address) = (Barrier::new(2), sizegate.bootstrap());
+        let start = Barrier::new(2);
+        let address = sizegate.bootstrap();
         let change = |topic: &str, bytes: &str| {
             start.wait();
             set(&address, TOPIC, topic, &[(MAX, bytes)], false).0

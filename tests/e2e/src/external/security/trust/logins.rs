@@ -158,7 +158,8 @@ impl Scene {
     }
 
     fn config_cases(&self) -> Vec<Case> {
-        let (key, value) = (text("max.message.bytes"), Some(text("9000000")));
+        let key = text("max.message.bytes");
+        let value = Some(text("9000000"));
         let create = |name: &str| {
             let config = create_topics_request::CreatableTopicConfig::default()
                 .with_name(key.clone())
@@ -401,10 +402,8 @@ fn a_request_pipelined_behind_a_login_is_served_whatever_the_mechanism() {
     let scene = Scene::new();
     let encode = |json: String| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(json);
     let expiry = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600;
-    let (header, claims) = (
-        r#"{"alg":"none"}"#,
-        format!(r#"{{"sub":"{AUTHORIZED}","exp":{expiry}}}"#),
-    );
+    let header = r#"{"alg":"none"}"#;
+    let claims = format!(r#"{{"sub":"{AUTHORIZED}","exp":{expiry}}}"#);
     let token = format!("{}.{}.", encode(header.to_owned()), encode(claims));
     for (mechanism, message) in [
         ("PLAIN", format!("\0{AUTHORIZED}\0{PASSWORD}")),
@@ -451,7 +450,8 @@ fn a_proxy_without_credentials_also_refuses_nothing_before_a_login() {
 
 #[test]
 fn a_broker_without_logins_does_not_vouch_for_one_that_requires_them() {
-    let (kafka, store) = (secured(), Store::folder());
+    let kafka = secured();
+    let store = Store::folder();
     let limited = kafka.topic("limited", 1, &[]);
     // Simulate a rolling migration to SASL: broker 1 still needs no login, and lists the real SASL listener as broker 2.
     let sasl: std::net::SocketAddr = kafka.sasl_bootstrap().parse().unwrap();

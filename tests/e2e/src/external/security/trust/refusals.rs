@@ -32,7 +32,8 @@ fn send(sizegate: &Sizegate, user: &str, topic: &Topic) -> (i16, String) {
 #[test]
 fn a_user_without_write_permission_gets_the_brokers_error() {
     for (action, code) in [("reject", 10), ("divert", 0)] {
-        let (topic, store) = (secured().topic("hidden", 1, &[]), Store::folder());
+        let topic = secured().topic("hidden", 1, &[]);
+        let store = Store::folder();
         let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
         let sizegate = secured_proxy(&store, &rule(&topic, action));
         let absent = Topic {
@@ -159,7 +160,8 @@ fn nothing_is_diverted_for_an_anonymous_client_without_write_permission() {
 
 #[test]
 fn diverting_stops_soon_after_the_permission_is_revoked() {
-    let (topic, store) = (secured().topic("revoked", 1, &[]), Store::folder());
+    let topic = secured().topic("revoked", 1, &[]);
+    let store = Store::folder();
     let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
     let sizegate = secured_proxy(&store, &rule(&topic, "divert"));
     let parts = [Part::new(&topic, batch([Record::filled(2_000)]).build())];

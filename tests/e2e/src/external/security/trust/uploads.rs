@@ -10,7 +10,8 @@ use crate::trust::uploads::{orphans, produce_large};
 use crate::trust::{TOPIC_AUTHORIZATION_FAILED, large, objects, offloading};
 
 fn scene() -> (Topic, Store, Sizegate) {
-    let (topic, store) = (secured().topic("uploads", 1, &[]), Store::folder());
+    let topic = secured().topic("uploads", 1, &[]);
+    let store = Store::folder();
     let sizegate = secured_proxy(&store, &format!("rules:\n{}", offloading(&topic)));
     (topic, store, sizegate)
 }
@@ -102,13 +103,12 @@ fn a_new_folder_store_is_closed_to_other_users_and_an_existing_one_is_unchanged(
     let mode =
         |path: &std::path::Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     let parent = sizegate_test_support::process::new_dir("store");
-    let (new, existing) = (parent.join("missing/claims"), parent.join("existing"));
+    let new = parent.join("missing/claims");
+    let existing = parent.join("existing");
     std::fs::create_dir(&existing).unwrap();
     let before = mode(&existing);
-    let (topic, key) = (
-        secured().topic("private", 1, &[]),
-        "0123456789abcdef".repeat(2),
-    );
+    let topic = secured().topic("private", 1, &[]);
+    let key = "0123456789abcdef".repeat(2);
     let proxy = sizegate_test_support::Sizegate::start(
         secured(),
         &format!(

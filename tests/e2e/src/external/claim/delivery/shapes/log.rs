@@ -242,7 +242,8 @@ impl Log {
     /// Returns the records that the broker has stored.
     fn stored(&self, site: &Site<'_>) -> Vec<Delivered> {
         let mut connection = Connection::open(site.kafka.bootstrap());
-        let (mut stored, mut next) = (Vec::new(), 0);
+        let mut stored = Vec::new();
+        let mut next = 0;
         // A response ends with its segment.
         while next < self.end {
             for mut batch in batches(&Ask::at(12, next).send(&mut connection, &self.topic)) {

@@ -14,11 +14,10 @@ const RECORD_BYTES: usize = 200;
 
 #[test]
 fn small_records_after_an_offloaded_value_are_fetched_only_a_few_times() {
-    let (kafka, store) = (Kafka::shared(LATEST_KAFKA), Store::folder());
-    let (topic, relay) = (
-        kafka.topic("claims", 1, &[]),
-        Relay::start(&kafka.bootstrap()),
-    );
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let store = Store::folder();
+    let topic = kafka.topic("claims", 1, &[]);
+    let relay = Relay::start(&kafka.bootstrap());
     let proxy = Sizegate::builder(&relay.bootstrap())
         .yaml(&offloading(&store.yaml()))
         .start();
