@@ -17,7 +17,7 @@ use sizegate_telemetry::{FailedRequest, FailedWrite, Fault, SideTopicFault};
 
 /// The time without a failed batch after which a shortage of memory has ended. Producers retry
 /// within seconds.
-const MEMORY_QUIET_TIME: Duration = Duration::from_secs(60);
+const MEMORY_QUIET_TIME: Duration = Duration::from_mins(1);
 
 /// A failure of one part, for one topic and client or for one store operation.
 pub(super) struct Failure {

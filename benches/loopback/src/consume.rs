@@ -31,7 +31,7 @@ const MIXED_RECORDS: usize = 200;
 const MIXED_LARGE_BYTES: usize = 300_000;
 
 /// The timeout for a proxy's first offload, and for reading a partition.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 #[derive(Args)]
 pub struct ConsumeArgs {

@@ -30,7 +30,7 @@ const MORE: u64 = 2000;
 const LARGE_BYTES: usize = 512 << 10;
 
 /// The timeout of a run. Valgrind adds about 100 µs to each request.
-const TIME: Duration = Duration::from_secs(120);
+const TIME: Duration = Duration::from_mins(2);
 
 /// The maximum allowed increase over the baseline.
 const MAX_INCREASE_PERCENT: u64 = 3;

@@ -29,7 +29,7 @@ use crate::sink::control;
 const PARTITIONS: i32 = 20_000;
 const REQUESTS_PER_ROUND: u32 = 40;
 const REFRESHES: u32 = 3;
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Args)]
 pub struct MetadataArgs {

@@ -19,7 +19,7 @@ use crate::tls::{self, Certificate};
 
 const START_DEADLINE: Duration = Duration::from_secs(30);
 
-const END_DEADLINE: Duration = Duration::from_secs(60);
+const END_DEADLINE: Duration = Duration::from_mins(1);
 
 /// The kinds of peer that are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The longest timeout. The configuration accepts no duration above a year.
-const MAX_TIMEOUT: Duration = Duration::from_secs(366 * 86_400);
+const MAX_TIMEOUT: Duration = Duration::from_hours(366 * 24);
 
 /// Returns the instant at which `timeout` expires if it starts now.
 #[inline]

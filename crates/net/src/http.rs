@@ -332,8 +332,8 @@ mod tests {
             server,
             path: "/metrics?histograms=all",
             token: None,
-            idle_timeout: Duration::from_secs(60),
-            total_timeout: Duration::from_secs(60),
+            idle_timeout: Duration::from_mins(1),
+            total_timeout: Duration::from_mins(1),
             max_body_bytes: MAX_BODY_BYTES,
         }
     }
@@ -445,7 +445,7 @@ mod tests {
     #[tokio::test]
     async fn either_timeout_ends_a_stalled_response() {
         let short = Duration::from_millis(100);
-        let long = Duration::from_secs(600);
+        let long = Duration::from_mins(10);
         for sent in [&b""[..], b"HTTP/1.0 200 OK\r\n\r\npartial"] {
             for (idle_timeout, total_timeout) in [(short, long), (long, short)] {
                 let (listener, address) = listen().await;
@@ -459,7 +459,7 @@ mod tests {
                     total_timeout,
                     ..get(Server::Address(address))
                 };
-                let result = tokio::time::timeout(Duration::from_secs(60), get.send()).await;
+                let result = tokio::time::timeout(Duration::from_mins(1), get.send()).await;
                 assert_eq!(result.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
                 server.abort();
             }

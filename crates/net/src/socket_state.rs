@@ -123,7 +123,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        let patience = std::time::Duration::from_secs(60);
+        let patience = std::time::Duration::from_mins(1);
         tokio::time::timeout(patience, closed).await.unwrap();
         assert_eq!(
             (stream.unread_bytes(), stream.socket_bytes(false)),

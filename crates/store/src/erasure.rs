@@ -24,7 +24,7 @@ use crate::system;
 pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// The maximum by which a ticket's time may move a marker into the future. That time is not signed.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(15 * 60);
+const MAX_CLOCK_SKEW: Duration = Duration::from_mins(15);
 
 /// The content of an erasure marker.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

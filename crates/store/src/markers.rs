@@ -20,9 +20,9 @@ use crate::failure::Failure;
 use crate::store::{PutOutcome, Reuse, Store};
 
 /// Topic markers are written again at this age, well before the shortest lifecycle rule (one day) expires them.
-pub(crate) const TOPIC_RENEWAL: Duration = Duration::from_secs(6 * 3_600);
+pub(crate) const TOPIC_RENEWAL: Duration = Duration::from_hours(6);
 /// The marker of a key that is still signing is written again at this age.
-pub(crate) const KEY_RENEWAL: Duration = Duration::from_secs(3_600);
+pub(crate) const KEY_RENEWAL: Duration = Duration::from_hours(1);
 /// A larger object is not a marker.
 pub(crate) const MAX_MARKER_BYTES: u64 = 1024;
 

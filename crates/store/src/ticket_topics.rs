@@ -46,10 +46,10 @@ const REMOTE: Timing = Timing {
 };
 
 /// The wait after the store has denied access to a marker.
-const DENIED_BACKOFF: Duration = Duration::from_secs(60);
+const DENIED_BACKOFF: Duration = Duration::from_mins(1);
 
 /// How long listings are not trusted after a ticket without a trace in the store. A held read is retried more often.
-const DISTRUST_PERIOD: Duration = Duration::from_secs(60);
+const DISTRUST_PERIOD: Duration = Duration::from_mins(1);
 
 /// The result of a successful listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

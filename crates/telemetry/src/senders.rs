@@ -16,7 +16,7 @@ use crate::refusal_entry::{MAX_FIELD_BYTES, truncate_in_place};
 pub const MIN_SENDER_BYTES: u64 = 16 * 1024;
 const MAX_SENDERS: usize = 5;
 /// The age at which an entry expires.
-const MAX_AGE: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_AGE: Duration = Duration::from_hours(24);
 
 /// A client and its largest record. The fields have the same names as in a refusal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn an_entry_expires_after_a_day_and_makes_room_for_a_smaller_record() {
         let senders = Senders::default();
-        let day = Duration::from_secs(86_400);
+        let day = Duration::from_hours(24);
         senders.add(sender("app-1", 9));
         assert_eq!(
             ids(&senders, START + day - Duration::from_secs(1)),

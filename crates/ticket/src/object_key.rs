@@ -383,7 +383,7 @@ mod tests {
 
     /// 29 October 2026, 12:00 UTC.
     fn noon() -> SystemTime {
-        UNIX_EPOCH + Duration::from_secs(1_793_275_200)
+        UNIX_EPOCH + Duration::from_hours(498132)
     }
 
     fn namespace() -> Namespace {
@@ -411,7 +411,7 @@ mod tests {
             uri(KeyLayout::Day, noon()),
             format!("{prefix}dt=2026-10-29/{sha}")
         );
-        let midnight = noon() + Duration::from_secs(12 * 3_600);
+        let midnight = noon() + Duration::from_hours(12);
         assert_eq!(
             uri(KeyLayout::Day, midnight - Duration::from_millis(1)),
             format!("{prefix}dt=2026-10-29/{sha}")

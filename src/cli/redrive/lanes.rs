@@ -29,7 +29,7 @@ const WINDOW_SIZES: WindowSizes = WindowSizes {
 /// The time after which an answer halves the window. The producer repeats a write that takes twice as long.
 const SLOW_WRITE: Duration = Duration::from_secs(5);
 /// The longest pause that a broker can ask for.
-const MAX_THROTTLE_TIME: Duration = Duration::from_secs(600);
+const MAX_THROTTLE_TIME: Duration = Duration::from_mins(10);
 
 /// The queue of each partition.
 pub(in crate::cli) struct Lanes<R> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{Connection, Part, Sizegate, batch_of_bytes, eventually};
 
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+pub const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 pub struct Reply {
     pub status: u16,

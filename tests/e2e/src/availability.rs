@@ -8,4 +8,4 @@ mod slow_tls;
 
 use std::time::Duration;
 
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+pub const HANG_TIMEOUT: Duration = Duration::from_mins(1);

@@ -17,7 +17,7 @@ use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{Sizegate, ports, programs, unique};
 
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+pub const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub fn check(arguments: &[&str], env: &[(&str, String)]) -> Output {
     Command::new(program())

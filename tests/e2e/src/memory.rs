@@ -16,7 +16,7 @@ use sizegate_test_support::{Connection, ErrorKind, Part, Sizegate, Topic, eventu
 use tokio_util::sync::CancellationToken;
 
 /// The timeout that keeps a failing test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn topics() -> [(&'static str, i32, u64); 1] {
     [("orders", 4, 200_000_000)]

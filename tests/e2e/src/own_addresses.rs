@@ -10,7 +10,7 @@ use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{Connection, Sizegate, eventually, ports};
 
 /// The timeout that keeps a failing test from hanging.
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+pub const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub fn check(yaml: &str, arguments: &[&str]) -> (i32, String, String) {
     let dir = tempfile::TempDir::new().unwrap();

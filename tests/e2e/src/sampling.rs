@@ -14,7 +14,7 @@ use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventuall
 
 use crate::suggest::{check, sizegate, stdout};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const ORDERS: (&str, &str) = ("topic", "orders");
 const ALWAYS: &str = "inspection: {decode: always}";
 /// The broker answers these partitions with `INVALID_RECORD (87)`, with `NOT_LEADER_OR_FOLLOWER (6)`, and in two pieces.

@@ -24,7 +24,7 @@ async fn a_slow_explain_request_does_not_block_other_requests() {
     let wait = std::sync::Mutex::new(wait);
     let server = Server::start(state_of(Fixed {
         explain: Box::new(move || {
-            let waited = wait.lock().unwrap().recv_timeout(Duration::from_secs(60));
+            let waited = wait.lock().unwrap().recv_timeout(Duration::from_mins(1));
             waited.expect("the other request was blocked");
             Err(BadQuestion::NoTopic)
         }),

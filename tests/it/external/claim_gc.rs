@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::control_plane::{runtime, unpolled};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 struct Setup {
     kafka: &'static Kafka,

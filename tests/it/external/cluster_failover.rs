@@ -20,7 +20,7 @@ use sizegate_test_support::{
 };
 
 /// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Three brokers, the proxy and one topic. Each broker leads at least one of the topic's partitions.
 struct Trio {

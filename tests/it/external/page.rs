@@ -31,9 +31,9 @@ use uuid::Uuid;
 const EVENTS: &str = "library.events";
 const PAYMENTS: &str = "payments";
 /// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The timeout for a whole browser script, which can take minutes on a busy machine.
-const BROWSING: Duration = Duration::from_secs(900);
+const BROWSING: Duration = Duration::from_mins(15);
 const REMEDY: &str = "Put the document in the object store and its address in the event: https://wiki.example/events";
 
 /// Asserts that a browser script ran at least `at_least` checks and that all of them passed.

@@ -16,7 +16,7 @@ use sizegate_test_support::{
 
 use crate::readme::document;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The addresses in the guide, which the test replaces with its own.
 const KAFKA: &str = "localhost:9092";
 const SIZEGATE: &str = "localhost:19092";

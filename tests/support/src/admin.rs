@@ -40,7 +40,7 @@ use kafka_protocol::messages::{
 use super::client::{Connection, Topic, text};
 use super::{eventually, unique};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// The codes of `ConfigResource.Type`.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

@@ -20,7 +20,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use uuid::Uuid;
 
 /// The timeout for a response. It only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A topic's name and id. Produce uses the name up to v12, and the id from v13.
 #[derive(Debug, Clone, PartialEq, Eq)]

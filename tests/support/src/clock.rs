@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The real time after which the clock runs again, so that a test that waits for a timer fails instead of hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// A guard that stops the current runtime's clock.
 ///

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Sends `GET path` and returns the status and body. Fails if the connection fails or the response head is incomplete.
 pub fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {

@@ -32,7 +32,7 @@ pub const SCRAM_512_USER: (&str, &str) = ("carol", "carol-pw");
 pub const ACL_TEST_USER: (&str, &str) = ("dave", "dave-pw");
 
 /// The timeout for a broker's startup: ten times what a loaded two-core machine needs.
-const START_TIMEOUT: Duration = Duration::from_secs(300);
+const START_TIMEOUT: Duration = Duration::from_mins(5);
 const READY: &str = "Kafka Server started";
 
 fn random_cluster_id() -> String {

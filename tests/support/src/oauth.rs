@@ -23,7 +23,7 @@ use crate::programs::{repo, script};
 use crate::{Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, eventually, http, unique};
 
 /// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Returns the shared broker that uses [`options`]. The listeners at `sasl_bootstrap()` and `sasl_tls_bootstrap()` accept
 /// only OAUTHBEARER. The one at `bootstrap()` needs no authentication, so the helper methods of [`Kafka`] still work.

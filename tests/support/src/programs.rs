@@ -191,7 +191,7 @@ impl Program {
             name: name.to_string(),
             command: Command::new(program),
             dir,
-            limit: Duration::from_secs(300),
+            limit: Duration::from_mins(5),
             shares_jvm: false,
         }
     }

@@ -108,7 +108,7 @@ impl Broker {
         control: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
     ) -> Self {
         // The broker that had this address may still be closing its socket.
-        let listener = super::eventually(Duration::from_secs(60), "the port is free", || {
+        let listener = super::eventually(Duration::from_mins(1), "the port is free", || {
             std::net::TcpListener::bind(cluster.address).ok()
         });
         listener.set_nonblocking(true).unwrap();

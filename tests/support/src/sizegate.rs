@@ -13,7 +13,7 @@ use super::programs::repo;
 use super::{eventually, http, ports};
 
 /// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The number of ports reserved for nodes, which leaves room for brokers that are added later.
 const NODE_PORTS: u16 = 6;
 

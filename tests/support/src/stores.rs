@@ -16,7 +16,7 @@ use super::store_link::StoreLink;
 use super::{eventually, http, ports, unique};
 
 /// A timeout that only keeps a test from hanging. It is long because Python starts slowly on a busy machine.
-const HANG_TIMEOUT: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 const KEY: &str = "access-key";
 pub const SECRET: &str = "secret-key-of-the-tests";
 

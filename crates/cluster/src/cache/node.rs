@@ -13,7 +13,7 @@ use crate::cache::limits::BatchConfigs;
 use crate::clock;
 
 /// The age at which a request size limit is read again, because the broker may have restarted.
-const FRAME_LIMIT_MAX_AGE: Duration = Duration::from_secs(300);
+const FRAME_LIMIT_MAX_AGE: Duration = Duration::from_mins(5);
 
 /// The time after which a failed read is retried, because the permission may have been granted.
 const FRAME_LIMIT_RETRY_INTERVAL: Duration = Duration::from_secs(30);

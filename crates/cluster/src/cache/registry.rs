@@ -28,7 +28,7 @@ pub(crate) const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// The time for which a topic that only responses to clients name stays cached. Clients refresh their metadata every
 /// five minutes (`metadata.max.age.ms`).
-const CLIENT_TOPIC_TTL: Duration = Duration::from_secs(15 * 60);
+const CLIENT_TOPIC_TTL: Duration = Duration::from_mins(15);
 
 /// The maximum number of cached answers. Lookups beyond it are served but not cached.
 const MAX_CACHED_ANSWERS: usize = 4096;

@@ -13,9 +13,9 @@ use sizegate_protocol::count::Count as _;
 const MAX_CLOSES: u64 = 5;
 /// The time for which the closes must continue if the cluster has answered without a login before. A broker that restarts
 /// closes connections too, and a pause would then turn off the control plane for minutes.
-const RESTART_GRACE: Duration = Duration::from_secs(60);
+const RESTART_GRACE: Duration = Duration::from_mins(1);
 /// The interval between the requests to a paused address.
-const PAUSE: Duration = Duration::from_secs(300);
+const PAUSE: Duration = Duration::from_mins(5);
 
 /// The addresses that closed the connection at their last Metadata request without a login.
 #[derive(Debug, Default)]

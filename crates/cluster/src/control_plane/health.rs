@@ -28,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 /// The lifetime of a broker list that only responses to clients confirm. A replica that is not ready gets no clients,
 /// so it could never learn that such a list is obsolete.
-const BROKER_LIST_TTL: Duration = Duration::from_secs(60);
+const BROKER_LIST_TTL: Duration = Duration::from_mins(1);
 
 /// Checks the brokers periodically. `connector` is the one that sessions use. Never returns.
 pub(crate) async fn run(control_plane: &ControlPlane, connector: &Connector) {

@@ -31,7 +31,7 @@ use crate::control_plane::describe::DescribeOutcome;
 use crate::timeouts::LOOKUP_TIMEOUT;
 
 /// The time after which an idle connection is closed, before the broker closes it (after 10 minutes by default).
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The time after a failed connection attempt during which queries fail immediately as unreachable.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);

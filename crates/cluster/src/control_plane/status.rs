@@ -148,7 +148,7 @@ struct HiddenTopic {
 }
 
 /// The time after its last lookup at which a hidden topic is forgotten. It may have been deleted, which looks the same.
-const HIDDEN_TOPIC_TTL: Duration = Duration::from_secs(600);
+const HIDDEN_TOPIC_TTL: Duration = Duration::from_mins(10);
 
 impl StatusTracker {
     pub(crate) fn new(config: &Config) -> Self {

@@ -64,7 +64,7 @@ pub(super) async fn serve(
         link: None,
         identity: None,
         since: Instant::now()
-            .checked_sub(Duration::from_secs(60))
+            .checked_sub(Duration::from_mins(1))
             .unwrap_or_else(Instant::now),
         max_records: MAX_BATCH_RECORDS,
         last_failure: None,

@@ -15,10 +15,10 @@ use super::record::{Placement, QueuedRecord, WriteError};
 use crate::control_plane::ControlPlane;
 
 /// The time after which an idle task ends and closes its partitions' connections.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The maximum age of the partition count (`metadata.max.age.ms` in Java clients).
-const MAX_AGE: Duration = Duration::from_secs(300);
+const MAX_AGE: Duration = Duration::from_mins(5);
 
 /// The maximum number of records that are received at once.
 const MAX_RECEIVED_RECORDS: usize = 1_000;

@@ -13,7 +13,7 @@ use super::{Action, KnownBrokers, Moment, Report, Source, Topology};
 
 /// The minimum interval between moves to a cluster at the same addresses. Each move closes every client's connection, and
 /// brokers behind another proxy may keep reporting different ids.
-const MIN_REBUILD_INTERVAL: Duration = Duration::from_secs(60);
+const MIN_REBUILD_INTERVAL: Duration = Duration::from_mins(1);
 /// The maximum number of ids that are adopted within that interval.
 const MAX_IDS_PER_INTERVAL: usize = 4;
 

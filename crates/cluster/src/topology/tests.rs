@@ -16,7 +16,7 @@ use super::{
 use crate::generation::Generation;
 
 const STEPS: usize = 200;
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The cases that the histories must reach.
 const CASES: [&str; 10] = [

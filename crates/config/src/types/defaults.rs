@@ -38,7 +38,7 @@ pub(crate) const ADVERTISED_HOST: &str = "localhost";
 pub(crate) const FRAME_BYTES: u64 = 100 * MIB;
 pub(crate) const MAX_CONNECTIONS: u64 = 10_000;
 /// The broker's default `connections.max.idle.ms`.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 
 // The `telemetry` section.
 pub(crate) const TOPICS: u64 = 1_000;
@@ -73,7 +73,7 @@ pub(crate) const ON_STORE_FAILURE: StoreFailureAction = StoreFailureAction::Refu
 // The `claim_check` section.
 pub(crate) const LAYOUT: KeyLayout = KeyLayout::Day;
 pub(crate) const RETENTION: Duration = Duration::from_secs(16 * DAY_SECONDS);
-pub(crate) const GRACE: Duration = Duration::from_secs(600);
+pub(crate) const GRACE: Duration = Duration::from_mins(10);
 pub(crate) const FALLBACK_TOPIC: &str = "{topic}.claim.missing";
 pub(crate) const ON_MISSING: UnredeemedAction = UnredeemedAction::Fallback;
 pub(crate) const ON_CORRUPT: UnredeemedAction = UnredeemedAction::Fallback;

@@ -23,7 +23,7 @@ pub struct ResendKey {
 }
 
 /// Refusals further apart than this are not a loop.
-const WINDOW: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_mins(1);
 /// The maximum number of refused batches remembered per session. A producer has five requests in flight per broker.
 const MAX_REMEMBERED: usize = 64;
 

@@ -33,7 +33,7 @@ pub const TRACKED_BATCH_BYTES: u64 = 64 * 1024;
 /// The number of deliveries at which a consumer counts as stuck. Two may be chance or a lost connection.
 const STUCK_DELIVERIES: u32 = 3;
 /// The longest interval between two deliveries of one loop. A restarting container backs off for at most five minutes.
-const WINDOW: Duration = Duration::from_secs(600);
+const WINDOW: Duration = Duration::from_mins(10);
 /// The maximum number of visits remembered per partition. They cover where the consumer returned to and where it is
 /// now.
 const MAX_VISITS: usize = 4;

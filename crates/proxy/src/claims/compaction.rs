@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 /// The age at which an answer is refreshed.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 /// The delay after a failed lookup.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// A topic may be evicted once its refresh is overdue by this much, because nothing has asked for it.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The state of a topic's `cleanup.policy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

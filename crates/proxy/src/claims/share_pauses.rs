@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::claims::ClaimTopic;
 
 /// A pause ends when its group has not requested the partition for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// A pause also ends if the group opens a session after this long without a request. Its offsets may have been reset, which is
 /// possible only while it has no members.
 const RESET_TIME: Duration = Duration::from_secs(3);

@@ -16,7 +16,7 @@ use super::topic::ClaimTopic;
 /// looked up again: another record may have the same ticket, and the object may be restored.
 const FALLBACK_LOSS_TTL: Duration = Duration::from_secs(2);
 /// The time for which a loss is cached if consumers wait for the value or receive its ticket.
-const LOSS_TTL: Duration = Duration::from_secs(60);
+const LOSS_TTL: Duration = Duration::from_mins(1);
 
 /// The treatment of a record that has the ticket header.
 pub(crate) enum TicketStatus {

@@ -317,7 +317,7 @@ mod tests {
         assert_eq!(taken(now), 16);
         assert_eq!(taken(now + Duration::from_millis(999)), 0);
         assert_eq!(taken(now + Duration::from_secs(3)), 3);
-        assert_eq!(taken(now + Duration::from_secs(3_600)), 16);
+        assert_eq!(taken(now + Duration::from_hours(1)), 16);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::shared::Shared;
 
 /// The interval between updates. Retention settings rarely change, and margins are measured in days.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// The time for the brokers to apply a change. It also bounds how often clients can cause an update.
 const CHANGE_DELAY: Duration = Duration::from_secs(3);
 /// The retry interval while the cluster cannot be read.

@@ -8,7 +8,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 use crate::shared::Shared;
 
 /// The interval between summaries of repeated log lines.
-const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
+const SUMMARY_INTERVAL: Duration = Duration::from_mins(1);
 /// The time allowed for pending uploads and refusals at shutdown. With the default drain timeout of 25 s, shutdown stays
 /// within Kubernetes' default grace period of 30 s.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

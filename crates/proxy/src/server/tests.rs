@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use super::*;
 
 /// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Starts a server with two workers on free loopback ports. Also returns its bootstrap address.
 async fn start() -> (RunningServer, SocketAddr) {

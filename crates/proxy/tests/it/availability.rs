@@ -47,7 +47,7 @@ fn a_new_cluster_id_is_adopted_once_a_client_sees_it_or_it_is_confirmed() {
     assert!(topic.is_retired() && node.is_retired());
 
     // A response to the refresh that follows the move would otherwise bring the second id back.
-    eventually(Duration::from_secs(60), "the refresh has finished", || {
+    eventually(Duration::from_mins(1), "the refresh has finished", || {
         cluster.topic("orders")?.batch_limit()
     });
     *id.lock().unwrap() = "third";

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 20_000_000)];
 const SIDECAR: &str = "memory: {limit: 64MiB}\nlimits: {record_bytes: 64KiB}";
 

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::inside::Inside;
 
 /// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 /// A topic whose values are never offloaded.

@@ -19,7 +19,7 @@ use sizegate_test_support::{Connection, ErrorKind, Part, Record, batch, eventual
 use crate::inside::Inside;
 
 /// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// The maximum number of queued requests per connection.
 const MAX_QUEUED: usize = 16;
 

@@ -19,7 +19,7 @@ use crate::inside::{Inside, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
 /// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns two clones of one token: one for the test and one for its broker.
 fn pair() -> (CancellationToken, CancellationToken) {

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::{Inside, wait_for_first_byte};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn sidecar(yaml: &str) -> (Broker, Inside) {
     let broker = Broker::healthy(&[("orders", 1, 2_000_000)]);

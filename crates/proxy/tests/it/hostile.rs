@@ -15,7 +15,7 @@ use crate::inside::{Inside, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
 /// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn topics() -> [(&'static str, i32, u64); 3] {
     [
@@ -850,7 +850,7 @@ fn clients_that_stop_in_the_middle_of_large_requests_starve_nobody() {
     );
     // A large request is served once the proxy has disconnected the stalled clients ahead of it.
     let id = working.send_produce(9, -1, &[part(&broker, "wide", 2, 900_000)]);
-    let response = working.read_frame_within(Duration::from_secs(180)).unwrap();
+    let response = working.read_frame_within(Duration::from_mins(3)).unwrap();
     assert_eq!(response[..4], id.to_be_bytes());
     drop(stalled.drain(..));
     proxy.wait_until_nothing_is_held();

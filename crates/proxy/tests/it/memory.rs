@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::inside::Inside;
 
 /// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn topics() -> [(&'static str, i32, u64); 1] {
     [("orders", 4, 200_000_000)]

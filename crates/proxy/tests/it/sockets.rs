@@ -19,7 +19,7 @@ use sizegate_test_support::{Connection, Part, batch_of_bytes};
 use crate::inside::Inside;
 
 /// The deadline for all transfers with one setting, which normally take a few seconds.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 /// The shortest pause within a response that counts as a stall: the kernel's 200 ms timer, less a margin for rounding.
 const STALL: Duration = Duration::from_millis(190);
 /// The number of stalls tolerated per setting. A busy machine causes a few. The bug that this test detects, too low a limit

@@ -12,7 +12,7 @@ use sizegate_ticket::ObjectKey;
 use crate::system;
 
 /// The time for which an upload is reused: the longest default delivery timeout of any client (librdkafka's).
-const MAX_AGE: Duration = Duration::from_secs(300);
+const MAX_AGE: Duration = Duration::from_mins(5);
 
 /// The maximum number of remembered uploads, which take about 3 MB.
 const MAX_UPLOADS: usize = 16 * 1024;

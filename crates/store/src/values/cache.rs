@@ -24,7 +24,7 @@ pub const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
 const REVALIDATE_AFTER: Duration = Duration::from_secs(15);
 
 /// The age after which a pinned value is left to expire. It is twice the default of `max.poll.interval.ms`.
-const MAX_PINNED_AGE: Duration = Duration::from_secs(600);
+const MAX_PINNED_AGE: Duration = Duration::from_mins(10);
 
 /// The maximum number of lost values that are remembered.
 const MAX_LOST: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();

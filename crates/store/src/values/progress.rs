@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::system;
 
 /// A read is abandoned when no consumer has requested its value for this long.
-const ABANDON_AFTER: Duration = Duration::from_secs(60);
+const ABANDON_AFTER: Duration = Duration::from_mins(1);
 
 /// The state of a read.
 #[derive(Debug, Clone)]

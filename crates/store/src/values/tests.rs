@@ -14,7 +14,7 @@ use crate::markers::unix_millis;
 use crate::store::Store;
 
 const MIB: usize = 1024 * 1024;
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 
 struct Fixture {
     store: Store,
@@ -142,7 +142,7 @@ async fn an_erasure_covers_earlier_tickets_but_not_a_later_loss() {
     assert!(outcome.had_object && outcome.had_trash_copy && !outcome.is_written_again);
     assert_eq!(store.locate(key).await.unwrap(), None);
     let through_ms = store.erased_through(key).await.unwrap().unwrap();
-    assert!(through_ms < unix_millis(SystemTime::now() + Duration::from_secs(3_600)));
+    assert!(through_ms < unix_millis(SystemTime::now() + Duration::from_hours(1)));
 
     // The three tickets share one read.
     let wanted = [through_ms + 1, through_ms, through_ms - 1].map(|at_ms| WantedValue {

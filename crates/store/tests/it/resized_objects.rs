@@ -68,7 +68,7 @@ fn an_object_that_is_replaced_between_two_reads_is_not_corrupt() {
     let read = || runtime().block_on(store.value(&ticket, &key));
     std::thread::scope(|scope| {
         let reading = scope.spawn(read);
-        eventually(Duration::from_secs(60), "the second read", || {
+        eventually(Duration::from_mins(1), "the second read", || {
             (s3.request_count("HELD") == 1).then_some(())
         });
         s3.put(&key, &padded(&object, 70_000), SystemTime::now());

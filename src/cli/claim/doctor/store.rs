@@ -9,7 +9,7 @@ use sizegate_ticket::{FailureClass, Namespace, ObjectKey, StoreKind};
 use super::{Checks, Diagnosis, remedy};
 
 /// The maximum tolerated clock skew. An object's age is computed from the store's timestamp.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
+const MAX_CLOCK_SKEW: Duration = Duration::from_mins(5);
 
 /// Runs all checks of one store.
 pub(super) async fn try_store(store: &Store, namespace: &Namespace, checks: &mut Checks) {

@@ -101,7 +101,7 @@ mod tests {
             let mut outages = Outages::default();
             fail_for(&mut outages, times, millis).await;
             // Time without a failure does not count.
-            advance(Duration::from_secs(60)).await;
+            advance(Duration::from_mins(1)).await;
             assert_eq!(
                 outages.failure_of(StoreKind::Age).is_some(),
                 is_stopped,

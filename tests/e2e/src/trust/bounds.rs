@@ -13,7 +13,7 @@ use sizegate_test_support::{Connection, Part, Record, Sizegate, batch};
 
 use super::{TOPIC_AUTHORIZATION_FAILED, claim_check, large, objects, offloading};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const TOPICS: [(&str, i32, u64); 1] = [("scans", 1, 1_000_000)];
 
 #[test]

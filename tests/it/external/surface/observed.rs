@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use crate::surface::snapshot;
 use crate::surface::snapshot::Entries;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 const SETTINGS: &str = "
 inspection: {decode: always}

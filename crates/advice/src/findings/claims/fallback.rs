@@ -13,9 +13,9 @@ use sizegate_policy::libraries::internal_topics::{InternalTopicOwner, internal_t
 use sizegate_protocol::vocabulary::SEGMENT_MS;
 
 /// The proposed `retention.ms` of a fallback topic, which leaves a month for repairs.
-const FALLBACK_RETENTION: Duration = Duration::from_secs(30 * 86_400);
+const FALLBACK_RETENTION: Duration = Duration::from_hours(30 * 24);
 /// The proposed `segment.ms` of a fallback topic.
-const FALLBACK_SEGMENT: Duration = Duration::from_secs(86_400);
+const FALLBACK_SEGMENT: Duration = Duration::from_hours(24);
 
 /// The default of `claim_check.fallback.topic`, without the topic's name.
 pub const DEFAULT_FALLBACK_SUFFIX: &str = ".claim.missing";

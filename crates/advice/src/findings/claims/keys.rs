@@ -12,7 +12,7 @@ use crate::findings::{ComparedValue, Comparison, Finding, FindingRule, Severity}
 use sizegate_policy::settings::MaxRecordAge;
 
 /// The maximum time for which a key may have kept signing after the time in its marker.
-const MARKER_LAG: Duration = Duration::from_secs(2 * 3_600);
+const MARKER_LAG: Duration = Duration::from_hours(2);
 
 /// A ticket that was found in a topic.
 #[derive(Debug, Clone)]

@@ -18,10 +18,10 @@ use crate::client::scram::mac;
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SERVICE: &str = "kafka-cluster";
 /// The lifetime that AWS's own signers request.
-const LIFETIME: Duration = Duration::from_secs(900);
+const LIFETIME: Duration = Duration::from_mins(15);
 /// The renewal interval with temporary credentials. The token expires with them, and AWS replaces them at least five
 /// minutes before that.
-const TEMPORARY_CREDENTIALS_DELAY: Duration = Duration::from_secs(240);
+const TEMPORARY_CREDENTIALS_DELAY: Duration = Duration::from_mins(4);
 const USER_AGENT: &str = concat!("sizegate/", env!("CARGO_PKG_VERSION"));
 
 /// Loads the current AWS credentials and signs a token with them.

@@ -14,11 +14,11 @@ pub(super) const MAX_TOKEN_BYTES: usize = 64 << 10;
 /// The fraction of its lifetime after which a token is renewed (Kafka's `sasl.login.refresh.window.factor`).
 const RENEW_AFTER: f64 = 0.8;
 /// The time before its expiry by which a long-lived token is renewed (`sasl.login.refresh.buffer.seconds`).
-const RENEWAL_BUFFER: Duration = Duration::from_secs(300);
+const RENEWAL_BUFFER: Duration = Duration::from_mins(5);
 /// The shortest delay that the buffer may cause (`sasl.login.refresh.min.period.seconds`).
-const MIN_BUFFERED_DELAY: Duration = Duration::from_secs(60);
+const MIN_BUFFERED_DELAY: Duration = Duration::from_mins(1);
 /// The renewal interval of a token whose lifetime is unknown.
-const UNKNOWN_LIFETIME_DELAY: Duration = Duration::from_secs(300);
+const UNKNOWN_LIFETIME_DELAY: Duration = Duration::from_mins(5);
 /// The shortest renewal interval, whatever lifetime a server states.
 const MIN_DELAY: Duration = Duration::from_secs(1);
 

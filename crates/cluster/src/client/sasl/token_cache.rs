@@ -23,7 +23,7 @@ use super::{client_credentials, files, msk_iam};
 const TRANSIENT_BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// The delays after other failures. They are longer, because servers lock out clients that keep sending a wrong secret.
-const PERMANENT_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
+const PERMANENT_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_mins(1));
 /// The time for which transient failures are retried before they are reported.
 const QUIET_RETRY_TIME: Duration = Duration::from_secs(2);
 /// The age below which a token that a broker refused is not replaced. Its successor would probably be refused too.

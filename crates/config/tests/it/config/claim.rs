@@ -24,8 +24,8 @@ fn a_minimal_claim_check_section_has_the_documented_defaults() {
     let claim = config.claim_check.unwrap();
     assert_eq!(claim.store.to_string(), "file:///var/lib/sizegate/claims");
     assert_eq!(claim.layout.label(), "day");
-    assert_eq!(claim.retention, Duration::from_secs(16 * 86_400));
-    assert_eq!(claim.grace, Duration::from_secs(600));
+    assert_eq!(claim.retention, Duration::from_hours(16 * 24));
+    assert_eq!(claim.grace, Duration::from_mins(10));
     assert_eq!(claim.fallback.topic, "{topic}.claim.missing");
     assert_eq!(claim.fallback.on_missing, UnredeemedAction::Fallback);
     assert_eq!(claim.fallback.on_corrupt, UnredeemedAction::Fallback);
@@ -173,7 +173,7 @@ fn a_reload_rotates_signing_keys_but_a_store_change_needs_a_restart() {
     assert_eq!(reload.needs_restart, ["claim_check.store"]);
     let claim = reload.config.claim_check.unwrap();
     assert_eq!(claim.store, old.claim_check.unwrap().store);
-    assert_eq!(claim.grace, Duration::from_secs(60));
+    assert_eq!(claim.grace, Duration::from_mins(1));
 }
 
 #[test]

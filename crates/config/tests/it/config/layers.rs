@@ -53,7 +53,7 @@ fn bootstrap_servers_alone_give_a_valid_config_with_the_defaults() {
     assert_eq!(sizegate_config.listener.max_connections, 10_000);
     assert_eq!(
         sizegate_config.listener.idle_timeout,
-        Duration::from_secs(600)
+        Duration::from_mins(10)
     );
     assert_eq!(sizegate_config.mode, Mode::Enforce);
     let limits = sizegate_config::Limits {

@@ -320,7 +320,7 @@ fn rereading_once_an_hour_does_not_count_as_stuck() {
     let (watch, mut now) = watch();
     let mut stays = Connection::of(&watch, "stays", now);
     for _ in 0..9 {
-        now += Duration::from_secs(3_600);
+        now += Duration::from_hours(1);
         stays.now = now;
         stays.reads(5).asks(10);
         let mut restarts = Connection::open(&watch, now);
@@ -385,7 +385,7 @@ fn tracking_a_partition_takes_no_lock_after_its_first_large_batch() {
             }
             let _ = done.send(connection.found.len());
         });
-        let found = is_done.recv_timeout(Duration::from_secs(60));
+        let found = is_done.recv_timeout(Duration::from_mins(1));
         drop(held);
         assert_eq!(found, Ok(0));
     });

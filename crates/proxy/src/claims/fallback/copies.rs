@@ -15,7 +15,7 @@ use crate::claims::{ClaimTopic, SharePauses};
 /// The approximate size of a copy.
 const COPY_BYTES: usize = 1024;
 /// The time after which a copy that cannot be written is dropped.
-const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
+const COPY_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl FallbackWriter {
     /// Starts to copy those of a partition's records that this process has not copied yet.

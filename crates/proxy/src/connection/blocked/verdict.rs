@@ -16,7 +16,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(800);
 /// The time for 64 KiB of a request. At a slower rate, a few hundred KiB would outlast [`REQUEST_TIMEOUT`].
 const TRICKLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a whole request, after which its client has timed out.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const UPLOAD_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time for which a client may read nothing, unless it is known to read in bursts.
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// A close looks like a half-close, whose client still expects responses, so a broker that makes progress is not cut off.
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn the_states_without_a_timeout_have_their_documented_outcomes() {
-        const HOUR: Duration = Duration::from_secs(3600);
+        const HOUR: Duration = Duration::from_hours(1);
         #[rustfmt::skip]
         let table: [(Change, &str); 8] = [
             (|b| b.is_evicted = true, "backlogged"),

@@ -28,7 +28,7 @@ async fn read_to_end(socket: &Endpoint) -> (usize, ErrorKind) {
 /// Fills the sender's buffer and the receiver's, which hold 200 KiB each.
 async fn fill(socket: &Endpoint) {
     socket.send_all(&vec![0; 400 * 1024]).await.unwrap();
-    let more = tokio::time::timeout(std::time::Duration::from_secs(60), socket.send(&[0]));
+    let more = tokio::time::timeout(std::time::Duration::from_mins(1), socket.send(&[0]));
     assert!(more.await.is_err());
 }
 

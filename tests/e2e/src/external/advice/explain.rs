@@ -121,7 +121,7 @@ fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
         |body: &str| http::request(sizegate.admin(), "POST", "/api/v1/explain", body).unwrap();
     let question = json!({"topic": topic.name, "value_bytes": 65_465}).to_string();
     let found = sizegate_test_support::eventually(
-        std::time::Duration::from_secs(60),
+        std::time::Duration::from_mins(1),
         "the topic is known",
         || {
             let (status, body) = ask(&question);
@@ -238,7 +238,7 @@ fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     let printed = printed.json();
     assert_eq!(printed["limits"][0]["limit_bytes"], 983_052, "{printed:#}");
     sizegate_test_support::eventually(
-        std::time::Duration::from_secs(60),
+        std::time::Duration::from_mins(1),
         "the API gives the same verdict as the command",
         || {
             let (_, body) =

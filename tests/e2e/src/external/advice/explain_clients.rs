@@ -11,7 +11,7 @@ use sizegate_test_support::{
 };
 
 const MIB: usize = 1 << 20;
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The test broker's `socket.request.max.bytes`.
 const SOCKET: usize = 3_000_000;
 /// The `listener.frame_bytes` of the proxy `Ground::sizegate`.

@@ -13,7 +13,7 @@ use sizegate_test_support::{
     Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin, command, eventually,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const SMALL_RECORDS: usize = 2_000;
 const LARGE_VALUES: [usize; 6] = [400_000, 700_000, 460_000, 640_000, 520_000, 580_000];
 

@@ -14,7 +14,7 @@ use sizegate_test_support::{
 use crate::external::families::limits::known;
 
 const RULES: &str = "rules: [{name: small, topics: ['*probe*'], limits: {record_bytes: 50000, value_bytes: 40000, key_bytes: 300, headers_bytes: 500}}]";
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn probe(bootstrap: &str, sizegate: &Sizegate, cluster: &str, more: &[&str]) -> CommandOutput {
     let yaml = format!("cluster: {{bootstrap_servers: [{bootstrap:?}]{cluster}}}\n{RULES}\n");

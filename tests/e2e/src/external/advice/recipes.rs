@@ -133,7 +133,7 @@ fn observing_the_lower_limit_finds_the_senders_that_a_full_list_omits() {
     let observing = fs::read_to_string(&proposed).unwrap() + "    action: observe\n";
     fs::write(&proposed, observing).unwrap();
     fs::rename(proposed, site.dir.join("sizegate.yaml")).unwrap();
-    eventually(Duration::from_secs(60), "the file is reloaded", || {
+    eventually(Duration::from_mins(1), "the file is reloaded", || {
         let metrics = site.sizegate.metrics();
         let reloads = metrics.sum("config_reloads_total", &[("result", "success")]);
         (reloads > 0.0).then_some(())
@@ -154,7 +154,7 @@ fn the_report_of_violations_counts_a_summarised_burst() {
     site.send("billing", &orders, 1_000, 7, 0);
     site.send("billing", &payments, 1_100_000, 2, 10);
     let expected = "150 orders orders checkout reject 3 orders orders billing reject 2 - payments billing reject";
-    let report = eventually(Duration::from_secs(180), "the summary is written", || {
+    let report = eventually(Duration::from_mins(3), "the summary is written", || {
         std::thread::sleep(Duration::from_secs(2));
         Some(site.run("reduce inputs").1).filter(|report| report.starts_with("150\t"))
     });

@@ -12,7 +12,7 @@ use sizegate_test_support::{
     batch, command, eventually, http,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
     static SIZEGATE: OnceLock<Sizegate> = OnceLock::new();

@@ -109,7 +109,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
         let mut code = |topic, record| {
             connection.produce(9, -1, &[Part::new(topic, batch([record]).build())])[0].code
         };
-        eventually(Duration::from_secs(60), "the rules are enforced", || {
+        eventually(Duration::from_mins(1), "the rules are enforced", || {
             (code(&main, Record::filled(300_000)) == 10).then_some(())
         });
         send_traffic(&sizegate, &topics);
@@ -128,7 +128,7 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
         // The guide's own rule has a lower limit than the suggested one.
         enforce(&block("remedy:"));
         eventually(
-            Duration::from_secs(60),
+            Duration::from_mins(1),
             "the guide's rule is enforced",
             || (code(&main, Record::filled(150_000)) == 10).then_some(()),
         );

@@ -22,7 +22,7 @@ fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
     assert_eq!(send(batch_of_bytes(40_000).build()), 0);
     let from = format!("http://{}", sizegate_.admin());
     let yaml = eventually(
-        std::time::Duration::from_secs(60),
+        std::time::Duration::from_mins(1),
         "the proxy has measured the records",
         || {
             let output = sizegate(&["suggest", "--from", &from, "--topic", &topic.name]);

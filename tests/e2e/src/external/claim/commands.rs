@@ -19,7 +19,7 @@ use sizegate_test_support::{
 use crate::claim_commands::SECRET;
 use crate::external::claim::deployment::Deployment;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Returns a deployment with a new bucket. Its rule offloads every topic whose name starts with the deployment's `stem`.
 fn deploy(server: Server) -> Deployment {

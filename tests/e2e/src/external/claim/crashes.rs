@@ -24,7 +24,7 @@ use sizegate_test_support::{
 use crate::external::claim::redeem::{Ask, Folder, consume, fallen, sha256, value, with_fallback};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Returns the number of times that the proxy is killed at each step.
 fn rounds() -> u64 {

@@ -31,7 +31,7 @@ use sizegate_ticket::OpenBatch;
 use crate::external::claim::redeem::{Ask, sha256};
 
 /// The timeout after which a test is considered to hang.
-pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(180);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 pub(crate) const SECRET: &str = "a secret of thirty-two bytes, yes";
 
 /// Returns a `claim_check` section with the key `k1`. `store` is the YAML that configures the store.

@@ -33,7 +33,7 @@ fn python(program: &str, arguments: &[&str], endpoint: Option<&str>) -> CommandO
         .env("AWS_EC2_METADATA_DISABLED", "true")
         .envs(endpoint.map(|url| ("AWS_ENDPOINT_URL", url)));
     let mut process = Supervised::spawn(&command, &new_dir("example"));
-    let code = process.wait(Duration::from_secs(120));
+    let code = process.wait(Duration::from_mins(2));
     CommandOutput {
         code: code.unwrap_or_else(|| panic!("{program} hangs\n{}", process.output_tail())),
         out: process.stdout(),

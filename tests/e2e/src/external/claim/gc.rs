@@ -31,7 +31,7 @@ use crate::external::claim::deployment::{Deployment, KEYS, both_stores, claim, f
 use crate::external::claim::redeem::{Ask, open, seen, sha256};
 
 /// The timeout after which a test is considered to hang.
-const HANG_TIMEOUT: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 const OPTIONS: &str = "  grace: 1s\n  layout: content\n";
 
 /// Starts a proxy with both stores. Topics whose names start with `STEM-age` use `lifetime: age`, and those that start with

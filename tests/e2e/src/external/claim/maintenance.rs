@@ -19,7 +19,7 @@ use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, Topic
 
 use crate::external::claim::deployment::{Deployment, WEEK};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Starts a proxy that offloads the main topic.
 fn deploy(store: Store) -> Deployment {

@@ -14,7 +14,7 @@ use sizegate_test_support::{
 
 use crate::external::claim::redeem::{Ask, Folder, consume, open, sha256, value};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 const VERSION: &str = "4.3.0";
 
 fn produce(sizegate: &Sizegate, topic: &Topic, partition: i32, records: Vec<Record>) {

@@ -31,7 +31,7 @@ use sizegate_test_support::{
 use sizegate_ticket::{OpenBatch, offset_delta};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A temporary folder for the store, which is deleted on drop.
 pub struct Folder(pub PathBuf);

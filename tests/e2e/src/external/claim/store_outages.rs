@@ -20,7 +20,7 @@ use crate::external::claim::redeem::{
     Ask, Folder, SOON, consume, consume_at, fallen, open, sha256, value, with_fallback,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Produces each value in its own batch.
 fn produce(sizegate: &Sizegate, topic: &Topic, values: &[Vec<u8>]) {

@@ -10,7 +10,7 @@ use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, Topic, ba
 
 use crate::external::claim::deployment::Deployment;
 
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(180);
+pub const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Returns a deployment with a store for each lifetime, and no rules.
 pub fn deploy(kafka: &'static Kafka) -> Deployment {

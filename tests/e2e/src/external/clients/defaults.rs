@@ -126,7 +126,7 @@ fn small_records_pass_every_published_policy_as_they_pass_a_direct_connection() 
             let before = kafka.latest_offset(topic, 0);
             let failed = send(client, bootstrap, topic);
             // With acks=1, the high watermark may advance only after the response.
-            let stored = eventually(Duration::from_secs(60), "the records are stored", || {
+            let stored = eventually(Duration::from_mins(1), "the records are stored", || {
                 let stored = kafka.latest_offset(topic, 0) - before;
                 (stored + failed as i64 >= RECORDS).then_some(stored)
             });

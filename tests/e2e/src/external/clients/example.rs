@@ -6,7 +6,7 @@ use std::time::Duration;
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const EVENTS: &str = "library.events";
 /// The example's agreed maximum size of a serialised event.
 const AGREED: usize = 64 << 10;

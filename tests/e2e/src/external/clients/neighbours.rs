@@ -110,7 +110,7 @@ fn send_in_any_order(
     };
     // Reading through the proxy redeems the tickets.
     let stored = eventually(
-        Duration::from_secs(60),
+        Duration::from_mins(1),
         "the acknowledged records are stored",
         || {
             let stored = values(&fetch_stored(&sizegate.bootstrap(), &topic, 0, 16 << 20));

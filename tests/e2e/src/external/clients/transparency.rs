@@ -13,7 +13,7 @@ use sizegate_test_support::{
     admin, batch_of_bytes, eventually, lock, unique,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns the shared broker of a release, and a proxy without rules in front of it.
 fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {
@@ -213,7 +213,7 @@ fn connect_copies_a_file_through_a_topic_into_another_file() {
         ))
         .spawn();
     eventually(
-        Duration::from_secs(300),
+        Duration::from_mins(5),
         "all lines in the sink's file",
         || {
             let arrived = std::fs::read_to_string(&sink).unwrap_or_default();
@@ -350,7 +350,7 @@ fn killing_a_broker_under_load_loses_and_duplicates_no_acknowledged_record() {
         .arg("partitions", 6)
         .arg("records", 20_000)
         .arg("per_second", 2_000)
-        .limit(Duration::from_secs(300))
+        .limit(Duration::from_mins(5))
         .spawn();
     // A connection to a broker that keeps running must not be affected.
     let mut bystander = Connection::open(sizegate.node(1));

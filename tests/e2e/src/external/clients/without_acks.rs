@@ -23,7 +23,7 @@ fn default_kafka_go_loses_only_the_batches_with_an_oversized_record() {
         assert_eq!(output.lines[0]["failed"], 0);
         // Each of the ten oversized records is in a batch of 100.
         eventually(
-            Duration::from_secs(60),
+            Duration::from_mins(1),
             "all other batches are stored",
             || (kafka.latest_offset(&topic.name, 0) == 19_000).then_some(()),
         );

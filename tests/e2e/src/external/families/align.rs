@@ -500,7 +500,7 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
     ] {
         taken("1048588");
         let advice = eventually(
-            std::time::Duration::from_secs(60),
+            std::time::Duration::from_mins(1),
             "explain advises raising the member's limit",
             || {
                 let advice = explain(arguments);
@@ -524,7 +524,7 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
     taken("1048588");
     let arguments = ["--config", file.to_str().unwrap()];
     let advice = eventually(
-        std::time::Duration::from_secs(60),
+        std::time::Duration::from_mins(1),
         "explain advises raising the member's limit",
         || {
             let advice = explain(&arguments);
@@ -694,7 +694,7 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
         "the proxy must be ready without permissions"
     );
     eventually(
-        std::time::Duration::from_secs(60),
+        std::time::Duration::from_mins(1),
         "the control plane is up",
         || (proxy.metrics().sum("control_plane_up", &[]) == 1.0).then_some(()),
     );
@@ -704,7 +704,7 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
         .iter()
         .for_each(|line| grant(&kafka, line));
     let seen = eventually(
-        std::time::Duration::from_secs(60),
+        std::time::Duration::from_mins(1),
         "the read permissions take effect",
         || {
             let seen = run(&["check", "--cluster", "--output", "json"]);
@@ -734,7 +734,7 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
     );
     grant(&kafka, &lines[0]);
     let applied = eventually(
-        std::time::Duration::from_secs(60),
+        std::time::Duration::from_mins(1),
         "the AlterConfigs permission takes effect",
         || {
             let applied = run(&["align", "--apply"]);

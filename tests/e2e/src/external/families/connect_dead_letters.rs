@@ -15,7 +15,7 @@ use sizegate_test_support::{
 
 use crate::external::claim::delivery::claim_check;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 const VERSION: &str = "4.3.0";
 
 /// A topic that a connector reads, and its dead-letter topic.

@@ -13,7 +13,7 @@ use sizegate_test_support::{
     eventually, unique,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 /// The keys of the large record and of the small record that follows it.
 const LARGE: &str = "k-0123456789";
 const SMALL: &str = "k-small";

@@ -50,7 +50,7 @@ fn start_spring(sizegate: &Sizegate, topic: &str, settings: &[(&str, &str)]) -> 
     let program = Program::java_with("SpringFirstStart", "4.3.0", "spring")
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", topic)
-        .limit(Duration::from_secs(300));
+        .limit(Duration::from_mins(5));
     let application = settings
         .iter()
         .fold(program, |program, (key, value)| program.arg(key, value))

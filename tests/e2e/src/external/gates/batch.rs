@@ -19,7 +19,7 @@ use sizegate_test_support::{
 };
 
 /// The timeout that keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const LIMIT: usize = 3_000;
 const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
 

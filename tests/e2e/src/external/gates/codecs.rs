@@ -11,7 +11,7 @@ use sizegate_test_support::{
 };
 
 const ABOVE: usize = 10_000;
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn rule(more: &str) -> String {
     format!(

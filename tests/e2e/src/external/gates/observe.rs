@@ -13,7 +13,7 @@ use sizegate_test_support::{
 };
 
 /// The timeout that keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// A configuration with one limit of each kind.
 const RULES: &str = "near_limit: 0.5\nlimits: {batch_bytes: 20000}\nrules:\n\
     - {name: plain, topics: ['plain-*'], limits: {batch_bytes: 3000}}\n\

@@ -397,7 +397,7 @@ fn a_run_after_a_kill_sends_exactly_the_remaining_records() {
         .spawn()
         .unwrap();
     eventually(
-        Duration::from_secs(120),
+        Duration::from_mins(2),
         "the first record is redriven",
         || (kafka().latest_offset(&topics.main.name, 1) > 0).then_some(()),
     );

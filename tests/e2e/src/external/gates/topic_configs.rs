@@ -25,7 +25,7 @@ use sizegate_test_support::{
 
 use crate::governed::{Configs, MAX, Ops, RULE, Told, change, create, is_refused, set};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn replace(connection: &mut Connection, version: i16, topic: &str, configs: Configs<'_>) -> Told {
     let configs = configs.iter().map(|(key, value)| {

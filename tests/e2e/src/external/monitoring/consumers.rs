@@ -59,11 +59,9 @@ fn metric(sizegate: &Sizegate, name: &str, topic: &Topic) -> f64 {
 
 /// Waits until exactly `left` connections are open.
 fn gone(sizegate: &Sizegate, left: f64) {
-    eventually(
-        Duration::from_secs(60),
-        "the connections are closed",
-        || (sizegate.metrics().sum("connections", &[]) == left).then_some(()),
-    );
+    eventually(Duration::from_mins(1), "the connections are closed", || {
+        (sizegate.metrics().sum("connections", &[]) == left).then_some(())
+    });
 }
 
 /// The configs of a topic for large batches. Retention is unlimited, because these tests' batches have old timestamps.
@@ -85,7 +83,7 @@ fn filled(kafka: &Kafka, sizegate: &Sizegate, stem: &str, sizes: &[usize]) -> To
     // Request metadata, as every consumer does before it fetches.
     metadata(&mut Connection::open(sizegate.bootstrap()), &[&topic.name]);
     let path = format!("/api/v1/topics?topic={}", topic.name);
-    eventually(Duration::from_secs(60), "the topic is known", || {
+    eventually(Duration::from_mins(1), "the topic is known", || {
         let topics = sizegate.json(&path);
         (!topics["topics"].as_array().unwrap().is_empty()).then_some(())
     });
@@ -614,7 +612,7 @@ fn a_connect_sink_task_that_keeps_restarting_or_rewinding_is_reported_as_stuck()
         file(way, &settings)
     });
     let running = sinks.fold(worker.raw_arg(config), Program::raw_arg).spawn();
-    let patience = Duration::from_secs(300);
+    let patience = Duration::from_mins(5);
     eventually(patience, "the rewinding task is reported", || {
         assert!(running.is_running(), "{}", running.output_tail());
         (!found(&sizegate, &topics[1]).is_empty()).then_some(())

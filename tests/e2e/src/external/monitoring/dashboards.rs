@@ -24,7 +24,7 @@ use trouble::Trouble;
 use crate::dashboards::{DASHBOARDS, board, deploy, panels};
 
 /// A timeout that keeps a failing test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 /// The values for Grafana's `$__rate_interval` and `$__range`. The first spans several scrapes, and the second the whole run.
 const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";

@@ -100,7 +100,7 @@ fn acknowledged(output: &Output) -> u64 {
 }
 
 /// The maximum time to wait until a producer is reported. The producer keeps sending until then.
-const HANG_TIMEOUT: Duration = Duration::from_secs(240);
+const HANG_TIMEOUT: Duration = Duration::from_mins(4);
 
 /// Returns each large record's latency from creation to acknowledgement, as measured by the producer.
 fn took_ms(lines: &[Value]) -> Vec<f64> {

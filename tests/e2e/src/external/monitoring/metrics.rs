@@ -98,7 +98,7 @@ fn metric_cardinality_is_bounded_and_the_series_of_deleted_topics_are_removed() 
         delete_topic(&kafka.bootstrap(), name);
     }
     eventually(
-        Duration::from_secs(60),
+        Duration::from_mins(1),
         "the series of deleted topics are removed",
         || {
             let left = topics_in(&series(&sizegate));

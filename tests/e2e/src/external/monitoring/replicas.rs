@@ -8,7 +8,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn refused(sizegate: &Sizegate, client_id: &str, topic: &Topic, times: usize) {
     let mut connection = Connection::open(sizegate.node(1).as_str());

@@ -17,7 +17,7 @@ use sizegate_test_support::{
 
 use crate::external::security::client_identity::haproxy::Haproxy;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Scripted brokers that can join and leave instantly. Each names itself as the controller, so that a Metadata
 /// response shows which broker sent it.

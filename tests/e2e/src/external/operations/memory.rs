@@ -19,7 +19,7 @@ use sizegate_test_support::{
 
 use self::batches::MIB;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn fetch(topic: &Topic, partitions: i32, offset: i64) -> FetchRequest {
     let partitions = (0..partitions).map(|index| {

@@ -14,7 +14,7 @@ use sizegate_test_support::{
     unique,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 const NEIGHBOURS: usize = 10;
 
 /// Runs a scenario three times: directly against the broker, through a sidecar without rules, and through a sidecar that must

@@ -111,7 +111,7 @@ fn works_with(versions: Versions) {
         unreachable!()
     };
     for key in objects(&store, &topic) {
-        let written = SystemTime::now() - Duration::from_secs(10 * 24 * 3600);
+        let written = SystemTime::now() - Duration::from_hours(10 * 24);
         File::open(folder.join(key))
             .unwrap()
             .set_modified(written)

@@ -11,7 +11,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, batch_of_bytes, eventually,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn limited(bytes: u64) -> String {
     format!("cluster: {{bootstrap_servers: [overridden:9092]}}\nlimits: {{batch_bytes: {bytes}}}\n")

@@ -41,7 +41,7 @@ use crate::soak::oracle::{Evidence, Window, verdicts};
 use crate::soak::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, RULED, SIDE, TOPICS};
 
 /// The time that a cluster on a busy machine may take to recover.
-const HANG_TIMEOUT: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 const BROKERS: i32 = 3;
 const PARTITIONS: i32 = 6;
 

@@ -65,7 +65,7 @@ fn a_broker_rejects_a_wrong_crc_deduplicates_a_retry_and_applies_a_changed_limit
     // Retry, because a broker acknowledges a config change before the change takes effect.
     for (limit, judged) in [(Some("100"), 10), (None, 0)] {
         kafka.alter_topic_config(&topic.name, &[("max.message.bytes", limit)]);
-        eventually(Duration::from_secs(60), "the changed limit applies", || {
+        eventually(Duration::from_mins(1), "the changed limit applies", || {
             (code(batch_of_bytes(101).build()) == judged).then_some(())
         });
     }
@@ -78,7 +78,7 @@ fn with_acks_0_a_broker_stays_silent_on_success_and_closes_the_connection_on_err
     let topic = kafka.topic("acks0", 1, &[("max.message.bytes", "1000")]);
     let mut connection = Connection::open(kafka.bootstrap());
     connection.send_produce(9, 0, &[Part::new(&topic, batch_of_bytes(1_000).build())]);
-    eventually(Duration::from_secs(60), "the batch is stored", || {
+    eventually(Duration::from_mins(1), "the batch is stored", || {
         (kafka.latest_offset(&topic.name, 0) == 1).then_some(())
     });
     assert!(!connection.is_closed_within(Duration::from_millis(300)));
@@ -111,7 +111,7 @@ fn a_killed_broker_restarts_with_its_data_and_another_can_join() {
     }
     kafka.restart(2);
     let id = kafka.add_broker();
-    let seen = eventually(Duration::from_secs(60), "four brokers in Metadata", || {
+    let seen = eventually(Duration::from_mins(1), "four brokers in Metadata", || {
         let brokers = admin::metadata(&mut Connection::open(kafka.node(2)), &["kept"]).brokers;
         (brokers.len() == 4).then_some(brokers)
     });
@@ -141,7 +141,7 @@ fn a_topic_on_a_shared_broker_is_deleted_when_its_test_ends_not_when_a_helper_th
     let mut connection = Connection::open(kafka.bootstrap());
     let mut code = |name: &str| admin::metadata(&mut connection, &[name]).topics[0].error_code;
     eventually(
-        Duration::from_secs(60),
+        Duration::from_mins(1),
         "the test's topic is deleted",
         || (code(&of_test) == 3).then_some(()),
     );

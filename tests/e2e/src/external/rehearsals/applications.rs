@@ -13,9 +13,9 @@ use super::backlog::{self, Fate, Sent, Traffic};
 use super::clients::{CLIENTS, Client, Endpoint};
 use super::verdict::{Harm, Ledger};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 /// The maximum time to wait for records sent with `acks=0` after their producer has exited.
-const IN_FLIGHT: Duration = Duration::from_secs(60);
+const IN_FLIGHT: Duration = Duration::from_mins(1);
 
 /// A topic with its consumer.
 struct Topic {

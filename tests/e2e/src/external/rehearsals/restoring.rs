@@ -113,7 +113,7 @@ impl Site {
         assert_eq!(missing, [BACKED_UP, BACKED_UP + 1], "{verified}");
         assert!(!verified.contains("claim erase"), "{verified}");
         if step.says("Wait a minute") {
-            std::thread::sleep(Duration::from_secs(60));
+            std::thread::sleep(Duration::from_mins(1));
         }
         step.expect("undo step 1");
         self.replicas
@@ -143,7 +143,7 @@ impl Site {
         let consumer = Program::java("Follow", LATEST_KAFKA).arg("topics", &self.topic.name);
         consumer
             .arg("bootstrap", self.replicas[replica].bootstrap())
-            .limit(Duration::from_secs(600))
+            .limit(Duration::from_mins(10))
             .spawn()
     }
 }

@@ -10,7 +10,7 @@ use sizegate_test_support::guide::{Step, is_abridged};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::{eventually, http};
 
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+pub const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The prefixes of output lines to ignore. kcat prints the name of its configuration file, and sizegate prints a "waiting for"
 /// notice if the cluster is slow to respond.

@@ -22,7 +22,7 @@ use sizegate_test_support::{
     eventually, tcp,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// Every user's password.
 const PASSWORD: &str = "pw";
 /// The users other than `proxy`, which is a super user. Each has only the ACLs that a test grants.

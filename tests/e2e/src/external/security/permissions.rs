@@ -9,7 +9,7 @@ use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
 
 /// A timeout that keeps a failing test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Checks that the missing permission is reported everywhere that the README and the operations guide promise.
 /// The control plane logs in as `carol`.

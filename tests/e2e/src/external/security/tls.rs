@@ -27,7 +27,7 @@ use sizegate_test_support::{
     batch_of_bytes, eventually, http,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns two brokers whose TLS listeners require a client certificate.
 fn guarded() -> &'static Kafka {

@@ -16,7 +16,7 @@ use sizegate_test_support::{Sizegate, eventually};
 
 use self::tap::Tap;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns a builder for a proxy in front of `bootstrap`. `sasl` is the YAML value of the control plane's login.
 fn proxy(bootstrap: &str, sasl: &str) -> Builder {

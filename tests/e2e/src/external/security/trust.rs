@@ -19,7 +19,7 @@ use sizegate_test_support::{
 
 use crate::trust::claim_check;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Every user's password.
 const PASSWORD: &str = "pw";

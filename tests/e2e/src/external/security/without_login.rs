@@ -25,7 +25,7 @@ use sizegate_test_support::{
 
 use crate::trust::{claim_check, objects, offloading};
 
-pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 pub(crate) const MESSAGE_TOO_LARGE: i16 = 10;
 const POLICY_VIOLATION: i16 = 44;
 const UNKNOWN_TOPIC_ID: i16 = 100;

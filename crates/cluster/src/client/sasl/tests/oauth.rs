@@ -11,7 +11,7 @@ use super::Server;
 use crate::client::sasl::client_credentials::request_token;
 use crate::client::sasl::token_cache::TokenCache;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns client credentials with a unique client id. Token caches outlive a test and ports are reused, so two tests with
 /// the same id could share a cached token.

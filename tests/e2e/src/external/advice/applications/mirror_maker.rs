@@ -11,7 +11,7 @@ use sizegate_test_support::{
 
 use crate::external::claim::mirror_maker::MirrorMaker;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(240);
+const HANG_TIMEOUT: Duration = Duration::from_mins(4);
 
 #[test]
 fn mirror_maker_copies_the_record_after_either_advice() {

@@ -11,7 +11,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, event
 
 type Start = fn() -> Program;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn rule(topic: &Topic, more: &str) -> String {
     format!(

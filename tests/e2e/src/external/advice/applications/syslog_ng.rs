@@ -9,7 +9,7 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, Topic, command, event
 
 use super::{config, findings};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 const LINES_BEFORE: i64 = 20;
 const LINES_AFTER: i64 = 3_000;
 

@@ -28,7 +28,7 @@ fn an_advertised_address_that_accepts_and_closes_is_named_by_check_and_probe() {
     let proxy = Sizegate::builder(&bootstrap)
         .cluster(&mapping)
         .start_unready();
-    eventually(Duration::from_secs(60), "the proxy listens", || {
+    eventually(Duration::from_mins(1), "the proxy listens", || {
         http::get(proxy.admin(), "/livez").ok()
     });
     let probed = command::sizegate(

@@ -140,7 +140,7 @@ fn only_a_ticket_younger_than_grace_waits_for_its_object() {
     let stored = admin::fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
     let mut ticket =
         Ticket::from_json(&sizegate_test_support::fixtures::tickets::values(&stored)[0]).unwrap();
-    let two_hours = Duration::from_secs(7_200).as_millis() as u64;
+    let two_hours = Duration::from_hours(2).as_millis() as u64;
     ticket.at_ms = ticket.at_ms.map(|at| at - two_hours);
     let (cluster, _) = key.split_once('/').unwrap();
     store.put(&format!("{cluster}/{}/=topic", topic.name), "");

@@ -193,7 +193,7 @@ fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
     // A replica of release 0.2.0 can write an erased object key again. Simulate such an object, which was moved to the trash
     // two days after the erasure. `gc` must restore it.
     fs::write(in_trash(&object), value(1)).unwrap();
-    let later = SystemTime::now() + Duration::from_secs(2 * 86_400);
+    let later = SystemTime::now() + Duration::from_hours(2 * 24);
     set_modified(&in_trash(&object), later);
     claim(&yaml, &["gc", "--apply"], 0);
     assert_holds(&deployment.reference, &[1], &[]);

@@ -161,7 +161,7 @@ fn a_request_for_a_hundred_partitions_waits_for_slow_settings_once() {
     let topic = deployment.create_topic("", 100, &WEEK);
     let (relay, proxy) = behind_relay(&deployment, Configs::Healthy);
     assert!(is_acknowledged(&proxy, &topic));
-    relay.set_configs(Configs::Slow(Duration::from_secs(60)));
+    relay.set_configs(Configs::Slow(Duration::from_mins(1)));
     let described_bytes = relay.response_bytes(ApiKey::DescribeConfigs);
     // Let the cached settings become old enough to be read again.
     std::thread::sleep(Duration::from_secs(1));

@@ -391,7 +391,7 @@ pub fn a_topic_repeated_in_many_entries_is_answered_once_per_partition(version: 
     let heard = super::ways::talk(
         &ways.sizegate.bootstrap(),
         &[request(8, -1, 1_000, &topics[1])],
-        Duration::from_secs(60),
+        Duration::from_mins(1),
     );
     assert_eq!(heard.frames.len(), 1);
 }
@@ -496,7 +496,7 @@ pub fn transactional_batches_out_of_order(version: &str) {
 fn init_transactions(ways: &Ways, transactional_id: &str) -> (i64, i16) {
     let address = ways.kafka.bootstrap();
     eventually(
-        Duration::from_secs(60),
+        Duration::from_mins(1),
         "a transactional producer id",
         || {
             // FindCoordinator makes the broker create its transaction state topic.

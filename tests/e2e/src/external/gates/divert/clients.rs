@@ -7,7 +7,7 @@ use sizegate_test_support::{Kafka, Program, Sizegate, eventually};
 use super::{RULE, VERSION, counts, stored, topics};
 use crate::external::advice::applications::small_records::rsyslog_with_lines;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 #[test]
 fn rsyslog_loses_no_line() {

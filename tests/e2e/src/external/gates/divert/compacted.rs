@@ -34,7 +34,7 @@ fn an_oversized_record_is_refused_if_its_topic_or_side_topic_is_compacted() {
         assert_eq!(sent.lines_where("ok", false).len(), 1, "{sent:?}");
         assert_eq!(counts(kafka, &main, &side), (1, 0));
 
-        let text = eventually(Duration::from_secs(60), "the topics are checked", || {
+        let text = eventually(Duration::from_mins(1), "the topics are checked", || {
             let oversized = batch([Record::filled(40_000).key("k")]).build();
             assert_eq!(send(&observing, &main, oversized).code, 0);
             let text = observing.json("/api/v1/refusals")["refusals"][0]["text"].to_string();

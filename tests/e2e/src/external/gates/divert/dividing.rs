@@ -10,7 +10,7 @@ use sizegate_test_support::{
 
 use super::{RULE, VERSION, counts, mixed, send, stored, topics};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn keys(kafka: &Kafka, topic: &Topic) -> Vec<u64> {
     stored(kafka, topic)

@@ -8,7 +8,7 @@ use sizegate_test_support::{Kafka, Program, Sizegate, command, eventually};
 
 use super::{RULE, VERSION, counts, mixed, send, topics};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn findings(kafka: &Kafka, topic: &str) -> Vec<Value> {
     let rule = RULE.replace("logs*", &format!("{topic}*"));

@@ -29,7 +29,7 @@ fn observe_mode_predicts_whether_a_diversion_fails() {
         let batch = batch.build();
         let side = side_config
             .map(|config| kafka.create_topic(&format!("{}.oversized", main.name), 1, 1, &[config]));
-        let text = eventually(Duration::from_secs(60), "the side topic is checked", || {
+        let text = eventually(Duration::from_mins(1), "the side topic is checked", || {
             assert_eq!(send(&observing, &main, batch.clone()).code, 0);
             let text = observing.json("/api/v1/refusals")["refusals"][0]["text"].to_string();
             (!text.contains("could not be checked in time")).then_some(text)

@@ -11,7 +11,7 @@ use sizegate_test_support::{
 
 use super::{RULE, VERSION, mixed, send, stored, topics};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The node that the tests pause. It is no controller, so elections do not wait for it.
 const PAUSED: i32 = 3;
 

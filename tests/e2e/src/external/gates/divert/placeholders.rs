@@ -17,7 +17,7 @@ use super::{LIMIT, RULE, VERSION, counts, mixed, send, stored, topics};
 use crate::external::gates::invariants::live::{self, DESCRIBE_CONFIGS, WRITE};
 
 const TIME: i64 = 1_790_000_000_000;
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn kafka() -> &'static Kafka {
     Kafka::shared(VERSION)

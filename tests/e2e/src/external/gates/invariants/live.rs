@@ -17,7 +17,7 @@ use sizegate_test_support::{
 
 use crate::rules_hold::behind::value;
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Kafka's `AclOperation` codes.
 pub const READ: i8 = 3;

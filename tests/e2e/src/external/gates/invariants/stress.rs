@@ -25,7 +25,7 @@ use super::live;
 use super::live::OverWhenDropped;
 
 /// The maximum time until a valid record is accepted. It allows for paused brokers, leader elections and a busy machine.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const BROKERS: i32 = 3;
 const TOPICS: usize = 4;
 const MAX_PARTITIONS: i32 = 6;

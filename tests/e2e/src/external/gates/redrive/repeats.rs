@@ -35,7 +35,7 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
         .yaml(&rules("256KiB"))
         .start();
     kafka.kill(follower);
-    let patience = Duration::from_secs(120);
+    let patience = Duration::from_mins(2);
     eventually(
         patience,
         "the broker returns NOT_ENOUGH_REPLICAS (19)",

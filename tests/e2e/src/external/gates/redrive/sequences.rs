@@ -92,7 +92,7 @@ fn a_redrive_by_0_6_0_is_recognised_although_it_has_the_sequence_header_and_the_
     assert_eq!([&applied["back_before"], &applied["back"]], [1, 0]);
 
     admin::delete_records(&kafka().bootstrap(), &topics.side.name, 1);
-    eventually(Duration::from_secs(60), "the first copy is deleted", || {
+    eventually(Duration::from_mins(1), "the first copy is deleted", || {
         (topics.run("redrive", HIGH, 0)["back_before"] == 0).then_some(())
     });
     topics.assert_withheld(1, "repeat", 0);

@@ -88,7 +88,7 @@ fn filled() -> Site {
         &site.topic("archive", 2),
         [(0, 1), (1, 1), (1, 2)].map(value),
     );
-    let old = SystemTime::now() - Duration::from_secs(30 * 86_400);
+    let old = SystemTime::now() - Duration::from_hours(30 * 24);
     for key in site.reference.keys() {
         set_modified(&folder_of(&site.reference).join(key), old);
     }

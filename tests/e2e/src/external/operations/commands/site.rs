@@ -20,7 +20,7 @@ use sizegate_test_support::{
 use super::taps::Taps;
 use crate::external::claim::deployment::{KEYS, folder_of};
 
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+pub const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The fallback topic of all topics.
 pub const FALLBACK: &str = "lost";
 

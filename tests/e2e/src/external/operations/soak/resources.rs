@@ -11,7 +11,7 @@ const MIB: u64 = 1 << 20;
 /// The proxies' `memory.limit`, which is that of a sidecar.
 pub(super) const MEMORY_LIMIT_BYTES: u64 = 64 * MIB;
 /// The shortest run in which growth is checked. In a shorter run, growth cannot be distinguished from warm-up.
-const MIN_DURATION_FOR_GROWTH: Duration = Duration::from_secs(600);
+const MIN_DURATION_FOR_GROWTH: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Sample {

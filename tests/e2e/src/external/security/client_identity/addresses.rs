@@ -10,7 +10,7 @@ use sizegate_test_support::{
 use super::haproxy::Haproxy;
 use super::{LIMIT, refusal};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 1_000_000)];
 const HEADER: &[u8] = b"PROXY TCP4 192.0.2.7 192.0.2.1 40000 9092\r\n";
 

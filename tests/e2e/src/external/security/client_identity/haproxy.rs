@@ -41,7 +41,7 @@ impl Haproxy {
         command.arg("-db").arg("-f").arg(file);
         let process = Supervised::spawn(&command, &dir);
         for (port, _) in routes {
-            eventually(Duration::from_secs(60), "HAProxy listens", || {
+            eventually(Duration::from_mins(1), "HAProxy listens", || {
                 assert!(process.is_running(), "{}", process.output_tail());
                 TcpStream::connect(("127.0.0.1", *port)).ok()
             });

@@ -30,11 +30,9 @@ fn authenticate(connection: &mut Connection, message: &'static str) -> i16 {
 }
 
 fn wait_for_closes(sizegate: &Sizegate, count: f64) {
-    eventually(
-        Duration::from_secs(60),
-        "the connections are closed",
-        || (sizegate.metrics().sum("connections_closed_total", &[]) >= count).then_some(()),
-    );
+    eventually(Duration::from_mins(1), "the connections are closed", || {
+        (sizegate.metrics().sum("connections_closed_total", &[]) >= count).then_some(())
+    });
 }
 
 #[test]

@@ -182,7 +182,7 @@ fn the_control_plane_reconnects_if_its_token_gets_another_subject() {
         .start();
     std::fs::write(&file, Client::unique("after").token()).unwrap();
     sizegate_test_support::eventually(
-        Duration::from_secs(60),
+        Duration::from_mins(1),
         "a refresh after the first token has expired",
         || {
             let is_late = Instant::now() > expired;

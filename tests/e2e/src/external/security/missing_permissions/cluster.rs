@@ -99,7 +99,7 @@ impl Cluster {
             .unwrap();
         store.rename(&key, "lost");
         eventually(
-            Duration::from_secs(120),
+            Duration::from_mins(2),
             "the ticket is in the fallback topic",
             || {
                 fetch_stored(&proxy.bootstrap(), "scans", 0, 1 << 20);
