@@ -63,7 +63,7 @@ pub(super) fn assume_present(facts: &ClusterFacts, hidden: &[String]) -> Cluster
     let assumed = hidden.iter().map(|name| name.as_str().into());
     facts
         .topics
-        .extend(assumed.map(|name| TopicFacts::unknown(name, false)));
+        .extend(assumed.map(|name| TopicFacts::absent(name, false)));
     facts.topics.sort_by(|a, b| a.name.cmp(&b.name));
     facts
 }

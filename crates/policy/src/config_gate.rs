@@ -43,7 +43,7 @@ impl Entry {
     /// Returns whether the entry may change a topic's retention.
     pub fn sets_retention(&self) -> bool {
         !self.change.is_broker
-            && (!self.retention_ops.is_empty() || self.change.manner == ConfigRequestKind::Replace)
+            && (!self.retention_ops.is_empty() || self.change.kind == ConfigRequestKind::Replace)
     }
 }
 
@@ -122,7 +122,7 @@ impl<'a> Review<'a> {
         let needs_lookup = |change: &ConfigChange| {
             let may_open = self.policy.names_families()
                 && !change.is_broker
-                && (change.manner != ConfigRequestKind::Change || !change.ops.is_empty());
+                && (change.kind != ConfigRequestKind::Change || !change.ops.is_empty());
             may_open
                 || self.rules(change).into_iter().any(|(_, governed)| {
                     // A breach is refused only if the value changes, and a topic that exists gets TOPIC_ALREADY_EXISTS instead.
@@ -265,7 +265,7 @@ impl<'a> Review<'a> {
         {
             is_affected = true;
             // The broker refuses to create a topic that exists, and to change one that does not. A hidden topic may exist.
-            let has_no_effect = match change.manner {
+            let has_no_effect = match change.kind {
                 ConfigRequestKind::Create => self.topic(&change.name).is_some(),
                 _ => (self.cluster)
                     .is_some_and(|it| it.absent.iter().any(|name| **name == *change.name)),

@@ -25,8 +25,8 @@ pub struct TopicFacts {
 }
 
 impl TopicFacts {
-    /// Creates the facts for a topic about which no cluster was asked.
-    pub const fn unknown(name: Arc<str>, is_internal: bool) -> Self {
+    /// Creates the facts for a topic whose settings are [`SettingsLookup::Absent`].
+    pub const fn absent(name: Arc<str>, is_internal: bool) -> Self {
         Self {
             name,
             is_internal,

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use sizegate_net::{Window, WindowSizes};
+use sizegate_net::{ConcurrencyBounds, ConcurrencyLimit};
 use sizegate_protocol::backoff::{Backoff, Jitter};
 use sizegate_ticket::FailureClass;
 use tokio::time::sleep;
@@ -18,7 +18,7 @@ use crate::transport::Attempt;
 pub const MAX_COMMAND_REQUESTS: usize = 32;
 
 /// The sizes of a command's window for one store, in requests.
-pub(crate) const WINDOW_SIZES: WindowSizes = WindowSizes {
+pub(crate) const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
     smallest: 1,
     first: 8,
     largest: MAX_COMMAND_REQUESTS as u64,
@@ -93,7 +93,7 @@ impl RetryPolicy {
     /// failed another operation in that way, all attempts count.
     pub(crate) async fn run_within<T, F>(
         &self,
-        window: &Window,
+        window: &ConcurrencyLimit,
         bytes: usize,
         mut operation: impl FnMut() -> F,
     ) -> Result<T, Failure>
@@ -142,7 +142,7 @@ impl RetryPolicy {
             // Operations that keep failing would otherwise overlap forever.
             let needs_whole_window = attempts.saturating_add(1) >= self.attempts;
             let amount = if needs_whole_window {
-                WINDOW_SIZES.largest
+                CONCURRENCY_BOUNDS.largest
             } else {
                 1
             };
@@ -176,7 +176,7 @@ mod tests {
 
     /// Requests 400 objects from a store that is 2 ms away, and returns those that have failed.
     async fn request_all(is_refused: impl Fn(u32) -> bool) -> Vec<u32> {
-        let window = Window::new(WINDOW_SIZES);
+        let window = ConcurrencyLimit::new(CONCURRENCY_BOUNDS);
         let policy = RetryPolicy::default();
         let request = async |object| {
             let attempt = || async {

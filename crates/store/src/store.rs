@@ -21,13 +21,13 @@ use std::time::SystemTime;
 use arc_swap::ArcSwap;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
-use sizegate_net::Window;
+use sizegate_net::ConcurrencyLimit;
 use sizegate_protocol::vocabulary::StoreOutcome;
 use sizegate_ticket::{FailureClass, ObjectKey};
 
 pub(crate) use self::download::{Download, size_mismatch};
 use crate::failure::{ErrorDetails, Failure};
-use crate::retry::{RetryPolicy, WINDOW_SIZES};
+use crate::retry::{CONCURRENCY_BOUNDS, RetryPolicy};
 
 /// An object store and sizegate's folder within it.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ pub struct Store {
     pub(crate) directory: Option<PathBuf>,
     pub(crate) retry_policy: RetryPolicy,
     /// The window of a command, which all clones share.
-    window: Option<Arc<Window>>,
+    window: Option<Arc<ConcurrencyLimit>>,
 }
 
 /// The part of a store that a reload replaces.
@@ -133,7 +133,7 @@ impl Store {
 
     /// Returns the store for a command, whose concurrent operations adapt to what the store can take. All of them must be polled.
     pub fn with_window(mut self) -> Self {
-        self.window = Some(Arc::new(Window::new(WINDOW_SIZES)));
+        self.window = Some(Arc::new(ConcurrencyLimit::new(CONCURRENCY_BOUNDS)));
         self
     }
 

@@ -274,7 +274,7 @@ fn unknown_topics(names: &BTreeSet<Arc<str>>) -> ClusterFacts {
     ClusterFacts {
         topics: names
             .iter()
-            .map(|name| TopicFacts::unknown(Arc::clone(name), false))
+            .map(|name| TopicFacts::absent(Arc::clone(name), false))
             .collect(),
         ..ClusterFacts::default()
     }

@@ -71,7 +71,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
     let change = ConfigChange {
         name: topic.into(),
         is_broker: false,
-        manner: if is_new {
+        kind: if is_new {
             ConfigRequestKind::Create
         } else {
             ConfigRequestKind::Change

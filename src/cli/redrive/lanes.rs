@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{try_join, try_join_all};
 use sizegate_cluster::{Cluster, Producer};
-use sizegate_net::{Window, WindowSizes};
+use sizegate_net::{ConcurrencyBounds, ConcurrencyLimit};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -21,7 +21,7 @@ const MAX_QUEUED_BYTES: u32 = 32 << 20;
 /// The least that a record counts for.
 const MIN_RECORD_BYTES: u32 = 4 << 10;
 /// The sizes of the window for writes, in bytes.
-const WINDOW_SIZES: WindowSizes = WindowSizes {
+const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
     smallest: MIN_RECORD_BYTES as u64,
     first: 256 << 10,
     largest: MAX_QUEUED_BYTES as u64,
@@ -64,7 +64,7 @@ pub(in crate::cli) async fn write_in_order<R>(
 ) -> Result<(), String> {
     let producer = &cluster.producer(u32::MAX);
     let write = &write;
-    let window = &Window::new(WINDOW_SIZES);
+    let window = &ConcurrencyLimit::new(CONCURRENCY_BOUNDS);
     let mut lanes = Lanes {
         queues: HashMap::new(),
         room: Arc::new(Semaphore::new(MAX_QUEUED_BYTES as usize)),

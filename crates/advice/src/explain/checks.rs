@@ -359,7 +359,7 @@ fn broker_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
                 .noting(note),
         );
     }
-    let unknown = TopicFacts::unknown("".into(), false);
+    let unknown = TopicFacts::absent("".into(), false);
     let topic = case.topic.as_ref().unwrap_or(&unknown);
     let row = |key: TopicKey, size_bytes, setting: Option<&Setting<u64>>, code| {
         let source = setting.map_or("not known", |setting| setting.source().text());

@@ -13,7 +13,7 @@ const FAMILY: &str = "families: {members: [{main: a, dead_letter: ['{main}-dlt']
 
 fn cluster(topics: &[(&str, u64)]) -> ClusterFacts {
     let topic = |&(name, bytes): &(&str, u64)| {
-        let mut topic = TopicFacts::unknown(name.into(), false);
+        let mut topic = TopicFacts::absent(name.into(), false);
         topic.set_limit(MAX_MESSAGE_BYTES, bytes);
         topic
     };

@@ -36,7 +36,7 @@ fn configured(yaml: &str) -> Config {
 
 /// Returns a topic with Kafka's default settings.
 fn topic(name: &str) -> TopicFacts {
-    edited(TopicFacts::unknown(Arc::from(name), false), |it| {
+    edited(TopicFacts::absent(Arc::from(name), false), |it| {
         it.max_message_bytes = Some(Setting::of(1_048_588, SettingSource::Default));
         it.segment_bytes = Some(Setting::of(1 << 30, SettingSource::Default));
         it.compression_type = Some(Setting::of(

@@ -258,7 +258,7 @@ async fn all(link: &mut Link, facts: &mut ClusterFacts) -> Result<Nodes, CallErr
         if let Some(seen) = entry.existing() {
             facts
                 .topics
-                .push(TopicFacts::unknown(seen.name.into(), seen.is_internal));
+                .push(TopicFacts::absent(seen.name.into(), seen.is_internal));
         }
     });
     facts.topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -299,7 +299,7 @@ async fn add_named_topics(
                 (Some(seen), _) => {
                     facts
                         .topics
-                        .push(TopicFacts::unknown(seen.name.into(), seen.is_internal));
+                        .push(TopicFacts::absent(seen.name.into(), seen.is_internal));
                 }
                 (None, TOPIC_AUTHORIZATION_FAILED) => facts.hidden.push(name.to_owned()),
                 (None, _) => facts.absent.push(name.to_owned()),

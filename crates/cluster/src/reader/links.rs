@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use sizegate_config::HostPort;
-use sizegate_net::{Window, WindowSizes, deadline_in};
+use sizegate_net::{ConcurrencyBounds, ConcurrencyLimit, deadline_in};
 
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
@@ -16,7 +16,7 @@ use crate::control_plane::ControlPlane;
 use crate::timeouts::OPEN_TIMEOUT;
 
 /// The sizes of the window, in bytes. It admits one request at its smallest, and eight at first.
-pub(super) const WINDOW_SIZES: WindowSizes = WindowSizes {
+pub(super) const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
     smallest: 512 << 10,
     first: 4 << 20,
     largest: 32 << 20,
@@ -27,7 +27,7 @@ const MAX_IDLE_LINKS: usize = 128;
 /// The means to reach the brokers, and the window that paces all requests to them.
 pub(super) struct Links {
     pub(super) control_plane: Arc<ControlPlane>,
-    pub(super) window: Window,
+    pub(super) window: ConcurrencyLimit,
     /// The unused links, least recently used first.
     idle: Mutex<VecDeque<Link>>,
 }
@@ -52,7 +52,7 @@ impl Links {
     pub(super) fn new(control_plane: Arc<ControlPlane>) -> Self {
         Self {
             control_plane,
-            window: Window::new(WINDOW_SIZES),
+            window: ConcurrencyLimit::new(CONCURRENCY_BOUNDS),
             idle: Mutex::default(),
         }
     }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::fetches::Fetches;
 use super::leaders::Leaders;
-use super::links::{Links, WINDOW_SIZES};
+use super::links::{CONCURRENCY_BOUNDS, Links};
 use super::lookups::Lookups;
 use super::queue::{Queue, Service};
 use super::turns::Turns;
@@ -124,7 +124,7 @@ impl Readers {
     pub(super) fn share_bytes(&self) -> u32 {
         let readers = self.0.turns.taken();
         let share = self.0.links.window.size().checked_div(readers as u64);
-        share.unwrap_or(0).max(WINDOW_SIZES.smallest) as u32
+        share.unwrap_or(0).max(CONCURRENCY_BOUNDS.smallest) as u32
     }
 
     pub(super) fn latest_records(&self) -> LatestRecords {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
-use super::links::WINDOW_SIZES;
+use super::links::CONCURRENCY_BOUNDS;
 
 /// The number of turns. At the highest concurrency, each has the smallest share.
-const MAX_TURNS: usize = (WINDOW_SIZES.largest / WINDOW_SIZES.smallest) as usize;
+const MAX_TURNS: usize = (CONCURRENCY_BOUNDS.largest / CONCURRENCY_BOUNDS.smallest) as usize;
 /// The number of waiting readers that start together, so that they share a request. Readers finish
 /// one by one, so each successor would otherwise send a request of its own.
 const TURNS_AT_ONCE: u32 = 8;

@@ -145,7 +145,7 @@ impl RetentionChange<'_> {
             // If a new topic were refused, a producer could create it with the brokers' defaults.
             None => {
                 cluster.is_some_and(|it| it.may_read_once_created(&change.name))
-                    || change.manner == ConfigRequestKind::Create
+                    || change.kind == ConfigRequestKind::Create
                         && uses_reference_store_unread(policy, &change.name)
             }
             Some(topic) => is_already_protected(policy, topic),
@@ -207,12 +207,12 @@ impl RetentionChange<'_> {
             Some(key.source_in(topic?.settings.retention()?)? == SettingSource::Topic)
         };
         let omitted = RetentionKey::ALL.iter().filter(|key| {
-            self.change.manner == ConfigRequestKind::Replace
+            self.change.kind == ConfigRequestKind::Replace
                 && is_override(**key) == Some(true)
                 && self.ops.iter().all(|(named, _)| named != *key)
         });
         // A new topic has no override to delete. Any other may have one, unless its settings say no.
-        let is_new = self.change.manner == ConfigRequestKind::Create;
+        let is_new = self.change.kind == ConfigRequestKind::Create;
         let named = self.ops.iter().filter(|(key, op)| {
             *op != ConfigOp::Delete || (!is_new && is_override(*key) != Some(false))
         });
@@ -309,7 +309,7 @@ fn shortfall_refusal(
     };
     state_violation(&mut message, enforcement, change, &problem);
     message.push(Role::Remedy, remedy);
-    if change.manner != ConfigRequestKind::Create {
+    if change.kind != ConfigRequestKind::Create {
         message.push(
             Role::Supplement,
             "A new lifetime applies only to new tickets.",

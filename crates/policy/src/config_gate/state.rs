@@ -15,7 +15,7 @@ use crate::topic_config::{
 pub fn breaches_in_force(topic: &TopicFacts, governed: &TopicConfig) -> Vec<Breach> {
     let known = known_topic(topic, Default::default());
     let current_value = |&key: &GovernedKey| {
-        let text = match known.held.get(key as usize)?.now.clone()? {
+        let text = match known.by_key.get(key as usize)?.now.clone()? {
             ConfigValue::Bytes(bytes) => bytes.to_string(),
             ConfigValue::Word(word) => word,
         };
@@ -24,7 +24,7 @@ pub fn breaches_in_force(topic: &TopicFacts, governed: &TopicConfig) -> Vec<Brea
     let change = ConfigChange {
         name: std::sync::Arc::clone(&topic.name),
         is_broker: false,
-        manner: ConfigRequestKind::Change,
+        kind: ConfigRequestKind::Change,
         ops: GovernedKey::ALL.iter().filter_map(current_value).collect(),
     };
     breaches(&change, governed, None)
@@ -40,7 +40,7 @@ pub(super) fn configs_before_change(change: &ConfigChange, facts: &ClusterFacts)
     match facts.topic(&change.name) {
         Some(topic) => known_topic(topic, inherited),
         None => KnownConfigs {
-            held: inherited.map(|inherited| KnownValue {
+            by_key: inherited.map(|inherited| KnownValue {
                 inherited,
                 ..KnownValue::default()
             }),
@@ -52,7 +52,7 @@ pub(super) fn configs_before_change(change: &ConfigChange, facts: &ClusterFacts)
 /// refuse the request because it creates an existing topic or alters a missing one.
 pub(super) fn topic_change(change: &ConfigChange, facts: &ClusterFacts) -> Option<TopicChange> {
     let topic = facts.topic(&change.name);
-    if (change.manner == ConfigRequestKind::Create) == topic.is_some() {
+    if (change.kind == ConfigRequestKind::Create) == topic.is_some() {
         return None;
     }
     let known = configs_before_change(change, facts);
@@ -63,7 +63,7 @@ pub(super) fn topic_change(change: &ConfigChange, facts: &ClusterFacts) -> Optio
         ValueAfterChange::Inherited(values) => values.into_iter().next(),
         // The broker refuses a value that is not a number.
         ValueAfterChange::Set(_) | ValueAfterChange::Kept => {
-            known.held.get(key as usize)?.now.clone()
+            known.by_key.get(key as usize)?.now.clone()
         }
     };
     let bytes = |key| match new_value(key) {
@@ -162,7 +162,7 @@ fn known_topic(facts: &TopicFacts, inherited: [Vec<ConfigValue>; 3]) -> KnownCon
     }
     let [max, segment, codec] = inherited;
     KnownConfigs {
-        held: [
+        by_key: [
             known_value(facts.max_message_bytes(), bytes, max),
             known_value(facts.segment_bytes(), bytes, segment),
             known_value(facts.compression_type(), compression, codec),
@@ -197,7 +197,7 @@ fn known_broker(name: &str, brokers: &[BrokerFacts]) -> KnownConfigs {
         .collect();
     let each = || affected.iter().copied();
     KnownConfigs {
-        held: [
+        by_key: [
             known_value(
                 each().filter_map(|b| b.message_max_bytes.as_ref()),
                 level,

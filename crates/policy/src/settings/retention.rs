@@ -46,7 +46,7 @@ pub enum MaxRecordAge {
     /// At most this long.
     AtMost(Duration),
     /// Indefinitely.
-    ForEver,
+    Forever,
 }
 
 impl Retention {
@@ -60,14 +60,14 @@ impl Retention {
         let deletes = self.cleanup.as_ref()?.value().deletes;
         Some(match u64::try_from(self.retention_ms.as_ref()?.value()) {
             Ok(ms) if deletes => MaxRecordAge::AtMost(Duration::from_millis(ms)),
-            _ => MaxRecordAge::ForEver,
+            _ => MaxRecordAge::Forever,
         })
     }
 
     /// Returns the maximum time for which a record can remain in the topic; `None` if unknown.
     pub fn longest(&self) -> Option<MaxRecordAge> {
         let MaxRecordAge::AtMost(retention) = self.time_limit()? else {
-            return Some(MaxRecordAge::ForEver);
+            return Some(MaxRecordAge::Forever);
         };
         let segment_ms = u64::try_from(self.segment_ms.as_ref()?.value()).unwrap_or(0);
         Some(MaxRecordAge::AtMost(
@@ -79,7 +79,7 @@ impl Retention {
     pub fn requirement(&self, lag: Duration, objects: Duration) -> Option<RetentionRequirement> {
         let max_age = match self.longest()? {
             MaxRecordAge::AtMost(time) => Some(time),
-            MaxRecordAge::ForEver => None,
+            MaxRecordAge::Forever => None,
         };
         Some(RetentionRequirement::new(max_age, lag, objects))
     }

@@ -55,7 +55,7 @@ pub struct ConfigChange {
     /// Whether the target is a broker.
     pub is_broker: bool,
     /// The kind of request.
-    pub manner: ConfigRequestKind,
+    pub kind: ConfigRequestKind,
     /// The operations on governable configs, in request order.
     pub ops: Vec<(GovernedKey, ConfigOp)>,
 }
@@ -120,12 +120,12 @@ pub struct KnownValue {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KnownConfigs {
     /// The configs, indexed by [`GovernedKey`].
-    pub held: [KnownValue; GovernedKey::ALL.len()],
+    pub by_key: [KnownValue; GovernedKey::ALL.len()],
 }
 
 impl KnownConfigs {
     fn of(&self, key: GovernedKey) -> Option<&KnownValue> {
-        self.held.get(key as usize)
+        self.by_key.get(key as usize)
     }
 
     /// Returns whether `value` is the override in force.
@@ -156,7 +156,7 @@ pub(crate) fn value_after_change(
     let inherited =
         || ValueAfterChange::Inherited(held.map(|held| held.inherited.clone()).unwrap_or_default());
     let last = change.ops.iter().rev().find(|(of, _)| *of == key);
-    match (last, change.manner) {
+    match (last, change.kind) {
         (Some((_, ConfigOp::Set(text))), _) => ValueAfterChange::Set(ConfigValue::read(key, text)),
         (Some((_, ConfigOp::Delete)), _) | (None, ConfigRequestKind::Create) => inherited(),
         // An unknown value may be an override.

@@ -85,7 +85,7 @@ pub(crate) fn state_violation(
     problem: &str,
 ) {
     let verb = enforcement.verb();
-    let target = match (change.is_broker, change.manner, &*change.name) {
+    let target = match (change.is_broker, change.kind, &*change.name) {
         (true, _, "") => "the configs of all brokers".to_owned(),
         (true, _, id) => format!("the configs of broker {}", truncated(id.to_owned(), 20)),
         (false, ConfigRequestKind::Create, topic) => format!("to create {}", message.topic(topic)),
@@ -181,7 +181,7 @@ fn sentence(change: &ConfigChange, breach: &Breach, rule: &str) -> String {
         Some(value) => value.text(),
         None => String::new(),
     };
-    let what = match (breach.is_inherited, change.manner) {
+    let what = match (breach.is_inherited, change.kind) {
         (false, _) => format!("{key}={value}"),
         (true, ConfigRequestKind::Create) => {
             format!("{key}={value}, which the topic would inherit,")

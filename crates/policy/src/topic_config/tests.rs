@@ -32,13 +32,13 @@ fn governed() -> TopicConfig {
     }
 }
 
-fn change(manner: ConfigRequestKind, ops: &[(GovernedKey, Option<&str>)]) -> ConfigChange {
+fn change(kind: ConfigRequestKind, ops: &[(GovernedKey, Option<&str>)]) -> ConfigChange {
     let op =
         |value: Option<&str>| value.map_or(ConfigOp::Delete, |text| ConfigOp::Set(text.to_owned()));
     ConfigChange {
         name: "orders".into(),
         is_broker: false,
-        manner,
+        kind,
         ops: ops.iter().map(|(key, value)| (*key, op(*value))).collect(),
     }
 }
@@ -58,7 +58,7 @@ fn defaults(max: u64, segment: u64, word: &str) -> KnownConfigs {
         inherited: vec![value],
     };
     KnownConfigs {
-        held: [
+        by_key: [
             held(ConfigValue::Bytes(max)),
             held(ConfigValue::Bytes(segment)),
             held(ConfigValue::Word(word.to_owned())),
@@ -146,7 +146,9 @@ fn deleting_an_override_validates_the_inherited_value() {
 #[test]
 fn the_inherited_value_of_every_broker_is_validated() {
     let mut known = defaults(1_048_588, 1 << 30, "producer");
-    known.held[0].inherited.push(ConfigValue::Bytes(20_000_000));
+    known.by_key[0]
+        .inherited
+        .push(ConfigValue::Bytes(20_000_000));
     let change = change(ConfigRequestKind::Change, &[(MaxMessageBytes, None)]);
     assert_eq!(
         faults(&change, Some(&known)),
@@ -200,8 +202,8 @@ fn replacing_all_overrides_validates_the_inherited_values_of_omitted_ones() {
         [],
         "a value that was already inherited should not be validated"
     );
-    known.held[0].is_override = true;
-    known.held[0].now = Some(ConfigValue::Bytes(1_000_000));
+    known.by_key[0].is_override = true;
+    known.by_key[0].now = Some(ConfigValue::Bytes(1_000_000));
     assert_eq!(
         faults(&change, Some(&known)),
         [(MaxMessageBytes, BreachKind::Below(65_536))]

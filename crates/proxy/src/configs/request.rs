@@ -30,7 +30,7 @@ pub(super) fn entries(layout: &ConfigRequestLayout, frame: &[u8]) -> BTreeMap<us
                 .ok()?
                 .into(),
             is_broker,
-            manner: match layout.kind {
+            kind: match layout.kind {
                 ConfigApi::Create => ConfigRequestKind::Create,
                 ConfigApi::Replace => ConfigRequestKind::Replace,
                 ConfigApi::Change => ConfigRequestKind::Change,

@@ -32,7 +32,7 @@ impl Expiry {
         let longest = settings.retention().and_then(|it| it.longest());
         Self {
             max_age: if settings.is_compacted() {
-                Some(MaxRecordAge::ForEver)
+                Some(MaxRecordAge::Forever)
             } else {
                 longest
             },
@@ -53,7 +53,7 @@ impl Expiry {
         };
         let deleted = match self.max_age {
             Some(MaxRecordAge::AtMost(age)) => after(recorded_ms.unwrap_or(written_ms), age),
-            Some(MaxRecordAge::ForEver) | None => None,
+            Some(MaxRecordAge::Forever) | None => None,
         };
         if deleted.is_none_or(|deleted| expires < deleted) {
             self.tickets.increment();

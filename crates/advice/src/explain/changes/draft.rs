@@ -193,7 +193,7 @@ impl Draft<'_> {
     fn topic(&self, name: &str) -> Option<TopicFacts> {
         let planned = |target| self.plan.values.get(&target).copied();
         let mut topic = (self.original.facts.topics)(name).or_else(|| {
-            let mut new = TopicFacts::unknown(Arc::from(name), false);
+            let mut new = TopicFacts::absent(Arc::from(name), false);
             new.set_limit(
                 TopicKey::Message.label(),
                 planned(Target::NewTopic(name.to_owned()))?,

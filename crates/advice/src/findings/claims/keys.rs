@@ -116,7 +116,7 @@ pub fn find_in_markers(
     let ages = ticket_ages(comparison, marked, held).map(|age| match age {
         Some(MaxRecordAge::AtMost(time)) => time,
         // After this time the object may have been deleted anyway.
-        Some(MaxRecordAge::ForEver) | None => claim.retention,
+        Some(MaxRecordAge::Forever) | None => claim.retention,
     });
     let longest = ages.max().map(MaxRecordAge::AtMost);
     longest.map_or_else(Vec::new, |longest| retired_keys(keys, used, longest, now))
@@ -134,7 +134,7 @@ pub fn find_in_reference_markers(
         .iter()
         .filter(|holder| holder.lifetime == Lifetime::Reference);
     let ages = ticket_ages(comparison, marked, held);
-    let longest = ages.map(|age| age.unwrap_or(MaxRecordAge::ForEver)).max();
+    let longest = ages.map(|age| age.unwrap_or(MaxRecordAge::Forever)).max();
     longest.map_or_else(Vec::new, |longest| retired_keys(keys, used, longest, now))
 }
 
@@ -148,7 +148,7 @@ fn retired_keys(
     let findings = used.iter().filter_map(|used| {
         let until = match longest {
             MaxRecordAge::AtMost(time) => Some(used.signed_at.checked_add(time.saturating_add(MARKER_LAG))?),
-            MaxRecordAge::ForEver => None,
+            MaxRecordAge::Forever => None,
         };
         let id = &used.id;
         let (rule, state) = match keys.iter().find(|key| key.id() == id) {

@@ -44,7 +44,7 @@ pub(super) fn advice(
     origins: &[&TopicFacts],
 ) -> Option<Fix> {
     let facts = comparison.topic(side)?;
-    let is_reported = facts.time_limit() != Some(MaxRecordAge::ForEver)
+    let is_reported = facts.time_limit() != Some(MaxRecordAge::Forever)
         && origins
             .iter()
             .any(|origin| uses_append_time(origin) == Some(true));

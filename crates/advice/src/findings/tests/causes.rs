@@ -8,7 +8,7 @@ use super::*;
 fn one_cause_is_one_finding_whose_fix_covers_every_topic() {
     for count in [1, 5, 6, 286] {
         let topic = |number: usize| {
-            let mut topic = TopicFacts::unknown(format!("t{number:03}").into(), false);
+            let mut topic = TopicFacts::absent(format!("t{number:03}").into(), false);
             topic.edit().compression_type = Some(Setting::of(
                 CompressionType::Stored(Codec::Zstd),
                 SettingSource::Topic,

@@ -28,7 +28,7 @@ fn segment(days: i64) -> Op {
 /// Returns a cluster whose topics override only `retention.ms`. The broker's default is unknown if `default_days` is.
 fn cluster(days: i64, default_days: Option<i64>) -> ClusterFacts {
     let topic = |name: &str| {
-        let mut topic = TopicFacts::unknown(name.into(), false);
+        let mut topic = TopicFacts::absent(name.into(), false);
         topic.edit().retention = Retention {
             retention_ms: Some(Setting::of(days * DAY_MS, SettingSource::Topic)),
             segment_ms: Some(Setting::of(7 * DAY_MS, SettingSource::Default)),
@@ -56,7 +56,7 @@ fn cluster(days: i64, default_days: Option<i64>) -> ClusterFacts {
 fn review(
     claim_check: &str,
     cluster: Option<&ClusterFacts>,
-    (manner, topic): (ConfigRequestKind, &str),
+    (kind, topic): (ConfigRequestKind, &str),
     ops: &[Op],
 ) -> Option<String> {
     let policy = crate::testing::policy(&format!(
@@ -69,7 +69,7 @@ fn review(
         change: ConfigChange {
             name: topic.into(),
             is_broker: false,
-            manner,
+            kind,
             ops: Vec::new(),
         },
         underneath: None,

@@ -199,13 +199,13 @@ fn unknown_limits_and_topics_outside_a_family_cause_no_refusal_or_warning() {
     assert_eq!(judged("enforce", &[unrelated]), [vec![], vec![]]);
 }
 
-fn refusal_text(step: &TopicChange, manner: ConfigRequestKind) -> Option<String> {
+fn refusal_text(step: &TopicChange, kind: ConfigRequestKind) -> Option<String> {
     let policy = policy("enforce");
     let verdict = judge(&policy, std::slice::from_ref(step), &aligned);
     let change = ConfigChange {
         name: Arc::clone(&step.topic),
         is_broker: false,
-        manner,
+        kind,
         ops: Vec::new(),
     };
     let opened = verdict.refused.get(&0).cloned().unwrap_or_default();
@@ -242,7 +242,7 @@ fn the_refusal_advises_lowering_the_main_topic_only_to_a_limit_that_admits_full_
     let change = ConfigChange {
         name: "orders-dlt".into(),
         is_broker: false,
-        manner: ConfigRequestKind::Change,
+        kind: ConfigRequestKind::Change,
         ops: Vec::new(),
     };
     // With the first of these, the member's new limit equals the headroom.

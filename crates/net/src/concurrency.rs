@@ -1,6 +1,6 @@
 //! Limits the requests that a command has in flight to what its peer and the line can take.
 //!
-//! Concurrency is only an optimisation, so whatever finishes one request at a time must finish. A [`Window`] starts small, and
+//! Concurrency is only an optimisation, so whatever finishes one request at a time must finish. A [`ConcurrencyLimit`] starts small, and
 //! doubles with each round of quick answers. A throttled answer halves it, and a timeout resets it to the smallest.
 //!
 //! Invariants:
@@ -20,7 +20,7 @@ const QUICK_ANSWER: Duration = Duration::from_secs(2);
 
 /// The sizes of a window, in bytes or in requests.
 #[derive(Debug, Clone, Copy)]
-pub struct WindowSizes {
+pub struct ConcurrencyBounds {
     /// The size that admits one request at a time. Every request counts for at least this much.
     pub smallest: u64,
     /// The size at the start.
@@ -31,8 +31,8 @@ pub struct WindowSizes {
 
 /// The amount of work that may be in flight.
 #[derive(Debug)]
-pub struct Window {
-    sizes: WindowSizes,
+pub struct ConcurrencyLimit {
+    sizes: ConcurrencyBounds,
     state: Mutex<State>,
     /// Held by the next request to be admitted.
     turn: tokio::sync::Mutex<()>,
@@ -53,16 +53,16 @@ struct State {
 /// A request's share of a window. Its holder must be polled, and must not wait for another permit of the same window.
 #[derive(Debug)]
 pub struct Permit<'a> {
-    window: &'a Window,
+    window: &'a ConcurrencyLimit,
     amount: u64,
     /// The request's number, if nothing else was in flight when it began.
     first_of: Option<u64>,
     began: Instant,
 }
 
-impl Window {
+impl ConcurrencyLimit {
     /// Creates a window of the first size.
-    pub fn new(sizes: WindowSizes) -> Self {
+    pub fn new(sizes: ConcurrencyBounds) -> Self {
         Self {
             sizes,
             state: Mutex::new(State {
@@ -183,15 +183,15 @@ mod tests {
 
     use super::*;
 
-    fn window() -> Window {
-        Window::new(WindowSizes {
+    fn window() -> ConcurrencyLimit {
+        ConcurrencyLimit::new(ConcurrencyBounds {
             smallest: 1,
             first: 4,
             largest: 12,
         })
     }
 
-    fn fill(window: &Window) -> Vec<Permit<'_>> {
+    fn fill(window: &ConcurrencyLimit) -> Vec<Permit<'_>> {
         let permits = std::iter::from_fn(|| window.acquire(1).now_or_never());
         permits.take(50).collect()
     }
