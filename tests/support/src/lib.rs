@@ -66,10 +66,17 @@ pub const LATEST_KAFKA: &str = "4.4.0";
 /// The Kafka releases for tests whose result depends on how the broker behaves.
 pub const KAFKA_VERSIONS: [&str; 2] = ["4.3.0", LATEST_KAFKA];
 
+/// The time after which a test stops waiting and fails, so that it cannot hang. It allows for the
+/// slowest wait on a busy machine.
+///
+/// No test's meaning may depend on this value. A test that waits on purpose, sets a timeout, or
+/// shows that something happens before a timer expires needs a constant of its own.
+pub const HANG_TIMEOUT: Duration = Duration::from_mins(5);
+
 /// Polls `probe` until it returns `Some`, and returns that value.
 ///
-/// Panics with `what` after `limit`. The limit only keeps a test from hanging and must not be used to measure speed. Allow
-/// tens of seconds, because test machines can be slow.
+/// Panics with `what` after `limit`. The limit must not be used to measure speed, because test machines can be slow.
+/// It is usually [`HANG_TIMEOUT`].
 pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
