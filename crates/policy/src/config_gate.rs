@@ -196,7 +196,10 @@ impl<'a> Review<'a> {
 
     /// Adds objections to changes that would open a gap in a family. Returns whether any family is affected.
     fn check_families(&self, objections: &mut Objections) -> bool {
-        let Some(facts) = self.cluster.filter(|_| self.policy.names_families()) else {
+        if !self.policy.names_families() {
+            return false;
+        }
+        let Some(facts) = self.cluster else {
             return false;
         };
         let mut step_entries = Vec::new();
@@ -207,7 +210,7 @@ impl<'a> Review<'a> {
             // topic.
             let is_step =
                 !change.is_broker && !is_refused && self.related.families().contains(&change.name);
-            if let Some(step) = state::topic_change(change, facts).filter(|_| is_step) {
+            if is_step && let Some(step) = state::topic_change(change, facts) {
                 step_entries.push((index, change));
                 steps.push(step);
             }

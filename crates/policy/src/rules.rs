@@ -252,10 +252,11 @@ impl Policy {
             Box::new(inherited)
         });
         // The test records of a scratch topic must not reach a real side topic.
-        let template = policy.side_topic.take().filter(|_| name == topic);
-        policy.side_topic = template
-            .and_then(|template| side_topic(&template, topic))
-            .map(Arc::from);
+        let is_scratch = name != topic;
+        policy.side_topic = match &policy.side_topic {
+            Some(template) if !is_scratch => side_topic(template, topic).map(Arc::from),
+            _ => None,
+        };
         if policy.action == Action::Divert && policy.side_topic.is_none() {
             policy.action = Action::Reject;
         }
@@ -290,10 +291,10 @@ impl Policy {
             gate,
             value,
             source: LimitSource::Rule,
-            name: by_rule
-                .clone()
-                .filter(|_| is_by_rule)
-                .or_else(|| Some(LIMITS.into())),
+            name: match &by_rule {
+                Some(name) if is_by_rule => Some(Arc::clone(name)),
+                _ => Some(LIMITS.into()),
+            },
             headroom_bytes: 0,
             is_shared_with_main: false,
             member_limit: None,

@@ -158,7 +158,7 @@ impl RetentionChange<'_> {
         let is_longer = before
             .as_ref()
             .is_none_or(|before| age(&after) > age(before));
-        if let Some(need) = after.shortfall(kept).filter(|_| is_longer) {
+        if is_longer && let Some(need) = after.shortfall(kept) {
             let times = [RetentionKey::RetentionMs, RetentionKey::SegmentMs];
             let unknown = Vec::from_iter(times.into_iter().filter(is_unknown));
             return shortfall_refusal(

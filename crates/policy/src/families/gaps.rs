@@ -126,16 +126,15 @@ pub fn gaps(
         })
     };
     let written_bytes = if policy.redeems_originals(main) {
-        // A rule for some clients may allow them more.
-        let maximum = policy.for_topic(main).offload_maximum;
-        let maximum = maximum.filter(|_| policy.rules_for_some_clients(main).next().is_none());
-        Some(
-            maximum
-                .map_or(u64::MAX, |it| {
-                    it.value.saturating_add(ESTIMATE_OVERHEAD_BYTES)
-                })
-                .min(policy.frame_bytes),
-        )
+        // A client-specific rule may allow larger values than the topic's maximum.
+        let max_bytes = if let Some(maximum) = policy.for_topic(main).offload_maximum
+            && policy.rules_for_some_clients(main).next().is_none()
+        {
+            maximum.value.saturating_add(ESTIMATE_OVERHEAD_BYTES)
+        } else {
+            u64::MAX
+        };
+        Some(max_bytes.min(policy.frame_bytes))
     } else {
         // A batch limit does not bound compressed records, so without another limit the record counts as uncompressed.
         let by_batch = || Some(size_at(Gate::Estimate, main_bytes(Gate::Batch)?));

@@ -90,7 +90,10 @@ pub fn needs(situation: Situation) -> Needs {
         rule,
         full_batch_bytes: rule.and(known_bytes.or(assumed_bytes)),
         must_make_room: offloads && rule.is_some(),
-        upload_settings: library.filter(|_| offloads).map_or(&[], upload_settings),
+        upload_settings: match library {
+            Some(library) if offloads => upload_settings(library),
+            _ => &[],
+        },
     }
 }
 

@@ -68,7 +68,10 @@ impl Policy {
             self.mains_of(topic).into_iter().find_map(|main| {
                 let redeem = &self.may_offload(main)?.redeem;
                 let is_copied = *redeem != Redeem::All || self.trusts_copies(main, topic);
-                self.offloading_by_age(main).filter(|_| is_copied)
+                if !is_copied {
+                    return None;
+                }
+                self.offloading_by_age(main)
             })
         };
         let of_origin = || {

@@ -284,17 +284,18 @@ fn advise_protection(refusal: &RefusalBuilder<'_>, action: Option<Action>, messa
         Action::Offload => "use action: offload, which needs an object store.".to_owned(),
         other => format!("use action: {other}."),
     });
-    let setting = (refusal.library)
-        .and_then(Library::record_limit_setting)
-        .filter(|_| matches!(limit.gate, Gate::Record | Gate::Estimate | Gate::Value))
-        .filter(|_| limit.value >= MIN_CLIENT_LIMIT_BYTES)
-        .map(|setting| {
-            format!(
-                "set {setting}={} in the producer, but only if the application skips a record that its library rejects: some \
-                 retry it forever.",
-                limit.value
-            )
-        });
+    let setting = if matches!(limit.gate, Gate::Record | Gate::Estimate | Gate::Value)
+        && limit.value >= MIN_CLIENT_LIMIT_BYTES
+        && let Some(setting) = refusal.library.and_then(Library::record_limit_setting)
+    {
+        Some(format!(
+            "set {setting}={} in the producer, but only if the application skips a record that its library rejects: some \
+             retry it forever.",
+            limit.value
+        ))
+    } else {
+        None
+    };
     let mut ways = action.into_iter().chain(setting);
     if let Some(first) = ways.next() {
         message.push(

@@ -86,9 +86,9 @@ impl OtherLimits {
 
     /// Returns the sentence that names the exceeded limits, if there are any. The message has already named the limit `own`.
     pub(super) fn describe(&self, own: &Limit, message: &mut Message) -> Option<String> {
-        let member_of = |limit: &Limit| {
-            let is_derived = limit.source == LimitSource::Family;
-            limit.name.clone().filter(|_| is_derived)
+        let member_of = |limit: &Limit| match limit.source {
+            LimitSource::Family => limit.name.clone(),
+            _ => None,
         };
         let mut last_member = member_of(own);
         let mut phrases = Vec::new();
@@ -237,7 +237,11 @@ fn lower_bounds(record: RecordSummary) -> RecordSizes {
 fn upper_bounds(facts: &BatchFacts, uncompressed_bytes: u64) -> RecordSizes {
     let all_bytes = uncompressed_bytes.saturating_sub(BATCH_HEADER_BYTES as u64);
     let record_bytes = facts.largest.map_or(all_bytes, |it| it.record_bytes);
-    let only = facts.largest.filter(|_| facts.records == 1);
+    let only = if facts.records == 1 {
+        facts.largest
+    } else {
+        None
+    };
     let rest_bytes = only.map_or(0, |it| it.key_bytes.saturating_add(it.headers_bytes));
     RecordSizes {
         record_bytes,

@@ -80,7 +80,7 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
     let is_explained = write_offloading(refusal, message);
     // A family member accepts the record, so there is nothing to remedy.
     let is_exempt = refusal.notes.contains(&RefusalNote::Exempt);
-    if let Some(own) = refusal.remedy.filter(|_| !is_exempt) {
+    if !is_exempt && let Some(own) = refusal.remedy {
         message.push(Role::OwnRemedy, own);
         // The rule's remedy was written for the producers of the main topic.
         if refusal.violation.limit.is_shared_with_main {
@@ -114,7 +114,9 @@ pub(super) fn write_default(
         ));
     }
     let needs_plan = !others.exceeded.is_empty() || others.needs_plan && advice.raise.is_some();
-    advice.options.extend(advice.raise.filter(|_| !needs_plan));
+    if !needs_plan {
+        advice.options.extend(advice.raise);
+    }
     let last = advice.options.pop().unwrap_or_default();
     let or = if advice.options.is_empty() {
         ""
@@ -267,8 +269,8 @@ fn batch_advice(
         return Advice::of(plain).or_raise(larger_limit(limit));
     }
     let may_compress = others.allow_compressing(limit, facts);
-    for note in refusal.notes.iter().filter(|_| may_compress) {
-        if let RefusalNote::MainTopicCompresses(main, codec) = note {
+    for note in &refusal.notes {
+        if may_compress && let RefusalNote::MainTopicCompresses(main, codec) = note {
             let advice = Advice::of(format!(
                 "Batches on its main topic \"{}\" are compressed with {codec}: use the same compression.type for this topic's \
                  producer",
@@ -358,7 +360,10 @@ fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool
         && refusal.codecs.is_none()
         && !(notes.iter())
             .any(|note| matches!(note, RefusalNote::OldFormat | RefusalNote::Outlives(_)));
-    let Some(facts) = refusal.facts.as_ref().filter(|_| offloads) else {
+    if !offloads {
+        return false;
+    }
+    let Some(facts) = &refusal.facts else {
         return false;
     };
     let is_too_large = |note: &RefusalNote| matches!(note, RefusalNote::TooLargeToOffload(_));
@@ -399,7 +404,11 @@ fn part_besides_value(
     violation: &Violation,
     facts: &BatchFacts,
 ) -> Option<(&'static str, RecordSummary)> {
-    let only = facts.largest.filter(|_| facts.records == 1);
+    let only = if facts.records == 1 {
+        facts.largest
+    } else {
+        None
+    };
     let record = violation.record.or(only)?;
     let rest_bytes = record.key_bytes.saturating_add(record.headers_bytes);
     let limit = &violation.limit;
@@ -435,9 +444,10 @@ pub(super) fn raising_rule(
     library: Option<Library>,
 ) -> Option<&'static str> {
     let situation = situation_of(violation, facts, library)?;
-    needs(situation)
-        .rule
-        .filter(|_| situation.batch_bytes > Some(BATCHING_BYTES))
+    if situation.batch_bytes? <= BATCHING_BYTES {
+        return None;
+    }
+    needs(situation).rule
 }
 
 /// Returns what a refusal shows about its producer, if it is about the total size of several records.

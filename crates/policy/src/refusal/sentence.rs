@@ -146,8 +146,10 @@ fn describe_content(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
         message.push(Role::Detail, text);
     }
     let largest = facts.largest.or(facts.seen);
-    let blamed = largest.filter(|_| others.blames_largest).map(Cause::Record);
-    let cause = blamed.unwrap_or_else(|| cause(facts, violation));
+    let cause = match largest {
+        Some(record) if others.blames_largest => Cause::Record(record),
+        _ => cause(facts, violation),
+    };
     let (largest, note) = match cause {
         Cause::Batch(largest) => (Some(largest.record_bytes), Some(Note::Total)),
         Cause::Record(record) => (Some(record.record_bytes), None),

@@ -55,7 +55,9 @@ pub(super) fn tail(
     if let Some(facts) = &refusal.facts {
         fields.add_number(Field::BatchBytes, facts.wire_bytes);
         // At the codec gate, the uncompressed size is the violation's own.
-        fields.add_uncompressed(facts.uncompressed.filter(|_| refusal.codecs.is_none()));
+        if refusal.codecs.is_none() {
+            fields.add_uncompressed(facts.uncompressed);
+        }
         fields
             .add(Field::Codec, facts.codec.map_or("unknown", Codec::label))
             .add(Field::Records, facts.records);

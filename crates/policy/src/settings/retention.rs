@@ -87,10 +87,12 @@ impl Retention {
     /// Returns the time for which records can certainly remain, in which an unknown time counts as zero; `None` means forever.
     pub(crate) fn min_age(&self) -> Option<Duration> {
         let cleanup = self.cleanup.as_ref().map(Setting::value);
-        let is_unbounded = cleanup.is_some_and(|it| !it.deletes || it.compacts);
+        if cleanup.is_some_and(|it| !it.deletes || it.compacts) {
+            return None;
+        }
         let ms =
             |time: &Option<Setting<i64>>| u64::try_from(time.as_ref().map_or(0, Setting::value));
-        let retention_ms = ms(&self.retention_ms).ok().filter(|_| !is_unbounded)?;
+        let retention_ms = ms(&self.retention_ms).ok()?;
         let segment_ms = ms(&self.segment_ms).unwrap_or(0);
         Some(Duration::from_millis(
             retention_ms.saturating_add(segment_ms),

@@ -307,8 +307,11 @@ impl MessageStream {
         let is_valid = size >= MIN_LENGTH.unsigned_abs()
             && magic == self.magic
             && i16::from(attributes) & CODEC_BITS == 0;
-        let head = sizes(&self.front, self.length).filter(|_| is_valid);
-        self.head = Some(head.ok_or(RecordError::LengthMismatch)?.at(self.length));
+        if !is_valid {
+            return Err(RecordError::LengthMismatch);
+        }
+        let head = sizes(&self.front, self.length).ok_or(RecordError::LengthMismatch)?;
+        self.head = Some(head.at(self.length));
         Ok(())
     }
 }

@@ -314,8 +314,12 @@ impl RecordSink<'_> {
             finding,
             proof: Proof::Decode,
             uncompressed: Some(size),
-            records: records.ok().filter(|_| are_measured),
-            largest: self.tally.largest.filter(|_| are_measured),
+            records: if are_measured { records.ok() } else { None },
+            largest: if are_measured {
+                self.tally.largest
+            } else {
+                None
+            },
             seen,
             near,
             is_cut: false,

@@ -24,6 +24,9 @@ pub fn key_of(
     index: u32,
     scratch: &mut Scratch,
 ) -> Option<Vec<u8>> {
+    if header.magic != 2 {
+        return None;
+    }
     let payload = batch.get(BATCH_HEADER_BYTES..)?;
     let count = u32::try_from(header.records_count)
         .ok()
@@ -35,7 +38,7 @@ pub fn key_of(
         consumed_bytes: 0,
         head: Vec::new(),
     };
-    match header.codec().filter(|_| header.magic == 2)? {
+    match header.codec()? {
         Codec::None => {
             let _ = sink.piece(payload);
         }

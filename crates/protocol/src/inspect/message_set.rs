@@ -103,8 +103,10 @@ fn expected_set_bytes(set: &[u8]) -> u64 {
     let expected = |message: Message<'_>| {
         let codec = Codec::from_attributes(message.attributes)?;
         let is_wrapper = message.magic < 2 && codec != Codec::None;
-        let value = message.value().filter(|_| is_wrapper)?;
-        Some(expected_bytes(codec, value))
+        if !is_wrapper {
+            return None;
+        }
+        Some(expected_bytes(codec, message.value()?))
     };
     let sizes = messages(set).map_while(Result::ok).filter_map(expected);
     sizes.fold(0, u64::saturating_add)

@@ -62,8 +62,10 @@ pub fn pasted_block(text: &str) -> String {
 /// and cells.
 pub fn table_or_list(rows: &[Vec<String>]) -> String {
     let text = table(rows);
-    let is_too_wide = text.lines().any(|line| width(line) > COLUMNS);
-    let Some((headings, rows)) = rows.split_first().filter(|_| is_too_wide) else {
+    if text.lines().all(|line| width(line) <= COLUMNS) {
+        return text;
+    }
+    let Some((headings, rows)) = rows.split_first() else {
         return text;
     };
     let list = |row: &Vec<String>| {

@@ -139,8 +139,10 @@ impl FrameHead {
 pub fn whole_response(input: &[u8], correlation_id: i32) -> Option<&[u8]> {
     let r = &mut Reader::new(input);
     let response = r.bytes(false, "response").ok()??;
-    let is_expected = response.starts_with(&correlation_id.to_be_bytes());
-    input.get(..r.position()).filter(|_| is_expected)
+    if !response.starts_with(&correlation_id.to_be_bytes()) {
+        return None;
+    }
+    input.get(..r.position())
 }
 
 /// Returns whether `input` starts like the response to the request with this correlation id.

@@ -50,8 +50,10 @@ pub fn refusal(
             } else {
                 GovernedKey::MaxMessageBytes
             };
-            let requested = step.after.batch_bytes.filter(|_| is_main);
-            let main_bytes = &requested.unwrap_or(*main_bytes);
+            let main_bytes = match &step.after.batch_bytes {
+                Some(requested) if is_main => requested,
+                _ => main_bytes,
+            };
             let sentence = Sentence {
                 key: key.label(),
                 main_bytes: *main_bytes,

@@ -57,10 +57,12 @@ impl OriginTrust for Trust {
     fn allows(&self, cluster: &str, topic: &str, origin: &Origin) -> bool {
         let allows =
             |entry: &TrustedOrigin| entry.allows(cluster, topic, &origin.cluster, &origin.topic);
-        let families = self.families.as_ref().filter(|_| origin.cluster == cluster);
+        let family_allows = |families: &FamilyTrust| {
+            origin.cluster == cluster && families.allows(topic, &origin.topic)
+        };
         self.accepts_copies(topic)
             && (self.origins.iter().any(allows)
-                || families.is_some_and(|families| families.allows(topic, &origin.topic)))
+                || self.families.as_ref().is_some_and(family_allows))
     }
 }
 
