@@ -115,23 +115,14 @@ impl SizeHistogram {
     pub fn distribution(&self) -> SizeDistribution {
         let snapshot = self.snapshot();
         let mut below = 0;
-        let buckets = SIZE_BOUNDS_BYTES
-            .iter()
-            .map(|&bound| Some(bound))
-            .chain([None])
-            .zip(
-                snapshot
-                    .cumulative
-                    .iter()
-                    .map(|(_, count)| *count)
-                    .chain([snapshot.count]),
-            )
-            .map(|(le_bytes, cumulative)| {
-                let count = cumulative.saturating_sub(below);
-                below = cumulative;
-                SizeBucket { le_bytes, count }
-            })
-            .collect();
+        let mut buckets = Vec::new();
+        let bounds = SIZE_BOUNDS_BYTES.iter().copied().map(Some).chain([None]);
+        let totals = snapshot.cumulative.iter().map(|(_, count)| *count);
+        for (le_bytes, cumulative) in bounds.zip(totals.chain([snapshot.count])) {
+            let count = cumulative.saturating_sub(below);
+            buckets.push(SizeBucket { le_bytes, count });
+            below = cumulative;
+        }
         SizeDistribution {
             count: snapshot.count,
             sum_bytes: self.buckets.sum.load(Relaxed),
@@ -254,15 +245,11 @@ impl Buckets {
     /// concurrent updates.
     fn snapshot(&self, units_per_base: f64, labels: &'static [Box<str>]) -> Snapshot {
         let mut count = 0u64;
-        let cumulative = self
-            .bounds
-            .iter()
-            .zip(&self.counts)
-            .map(|(&bound, bucket)| {
-                count.increase_by(bucket.load(Relaxed));
-                (bound as f64 / units_per_base, count)
-            })
-            .collect();
+        let mut cumulative = Vec::with_capacity(self.bounds.len());
+        for (&bound, bucket) in self.bounds.iter().zip(&self.counts) {
+            count.increase_by(bucket.load(Relaxed));
+            cumulative.push((bound as f64 / units_per_base, count));
+        }
         let above = self.counts.last();
         count.increase_by(above.map_or(0, |above| above.load(Relaxed)));
         Snapshot {

@@ -105,10 +105,8 @@ impl FailedWrites {
                 && it.client_id == client_id
                 && it.fault.dependency() == dependency
         };
-        let mut batches = entries
-            .extract_if(.., is_same)
-            .next()
-            .map_or(0, |it| it.batches);
+        let previous = entries.extract_if(.., is_same).next();
+        let mut batches = previous.map_or(0, |it| it.batches);
         batches.increment();
         if entries.len() >= MAX_ENTRIES {
             entries.remove(0);

@@ -195,7 +195,8 @@ impl ClaimMetrics {
             .filter_map(|(operation, counts)| {
                 let labels = StoreOutcome::ALL.iter().map(|outcome| outcome.label());
                 let outcomes = non_zero_counts(labels, &counts.outcomes);
-                let (snapshot, failing) = (counts.seconds.snapshot(), *counts.failing.lock());
+                let snapshot = counts.seconds.snapshot();
+                let failing = *counts.failing.lock();
                 (!outcomes.is_empty()).then(|| StoreView {
                     operation: operation.label(),
                     outcomes,

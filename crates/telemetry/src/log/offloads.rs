@@ -86,7 +86,8 @@ impl OffloadLog {
 
     /// Warns once that values go to the reference store only because this topic's retention may not be read.
     pub fn log_denied_settings(&self, topic: &str) {
-        if !self.has_logged_denial.swap(true, Ordering::Relaxed) {
+        let was_logged = self.has_logged_denial.swap(true, Ordering::Relaxed);
+        if !was_logged {
             warn!(
                 target: "sizegate::offload",
                 topic,

@@ -65,7 +65,10 @@ impl GroupActivity {
         if !has_member_id {
             slot.is_new.store(true, Relaxed);
             slot.starts.fetch_add(1, Relaxed);
-        } else if !slot.is_new.swap(false, Relaxed) {
+            return;
+        }
+        let was_new = slot.is_new.swap(false, Relaxed);
+        if !was_new {
             slot.rebalances.fetch_add(1, Relaxed);
         }
     }

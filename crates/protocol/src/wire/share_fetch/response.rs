@@ -109,11 +109,11 @@ impl ShareResponse {
         mut changed: BTreeMap<SharePartition, ShareEntry>,
         map: &dyn AddressMap,
     ) -> Result<Vec<Bytes>, Malformed> {
-        let mut entries: Vec<_> = self
-            .partitions
-            .iter()
-            .map(|old| (old.partition, (Some(old), changed.remove(&old.partition))))
-            .collect();
+        let mut entries = Vec::with_capacity(self.partitions.len());
+        for old in &self.partitions {
+            let new = changed.remove(&old.partition);
+            entries.push((old.partition, (Some(old), new)));
+        }
         let added = changed.into_iter();
         entries.extend(added.map(|(partition, new)| (partition, (None, Some(new)))));
         let topics = by_topic(entries.into_iter());
