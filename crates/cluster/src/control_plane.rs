@@ -121,7 +121,10 @@ impl ControlPlane {
     ) -> Result<Link, CallError> {
         let generation = self.identity.generation();
         let opened = Link::open(connector, to, None, deadline).await;
-        let link = opened.inspect_err(|_| self.rejections.record_outage(to))?;
+        if opened.is_err() {
+            self.rejections.record_outage(to);
+        }
+        let link = opened?;
         Ok(link
             .with_rejections(&self.rejections)
             .with_generation(generation))

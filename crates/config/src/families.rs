@@ -188,8 +188,11 @@ impl Families {
         while let Some(topic) = unvisited.pop() {
             for family in self.of_main(topic).into_iter().chain(self.of_member(topic)) {
                 let members = family.members.iter().map(|member| &member.topic);
-                let topics = members.chain([&family.main]);
-                unvisited.extend(topics.filter(|it| found.insert(*it)).map(|it| &**it));
+                for relative in members.chain([&family.main]) {
+                    if found.insert(relative) {
+                        unvisited.push(&**relative);
+                    }
+                }
             }
         }
         found.into_iter().cloned().collect()
@@ -388,9 +391,12 @@ fn detect(
         let Some(ImpliedFamily { main, kind }) = infer_family(topic, &exists) else {
             continue;
         };
-        let Some(main) = topics.get(&main).filter(|_| !is_reserved(topic)) else {
+        let Some(main) = topics.get(&main) else {
             continue;
         };
+        if is_reserved(topic) {
+            continue;
+        }
         // A detected member of a configured member joins that member's families.
         let mains = match configured.get(main) {
             Some(mains) => mains.clone(),

@@ -61,7 +61,11 @@ async fn lookup(
         connection.port = dns_port;
     }
     // The domain of the host's own name applies only if there is no search list.
-    let domain = config.domain().filter(|_| config.search().is_empty());
+    let domain = if config.search().is_empty() {
+        config.domain()
+    } else {
+        None
+    };
     let names = search_names(
         &name,
         domain.into_iter().chain(config.search()),
@@ -92,7 +96,9 @@ fn search_names<'a>(
     domains: impl Iterator<Item = &'a Name>,
     ndots: usize,
 ) -> Vec<Name> {
-    let domains = domains.filter(|_| !name.is_fqdn());
+    if name.is_fqdn() {
+        return vec![name.clone()];
+    }
     let mut names: Vec<Name> = domains
         .filter_map(|domain| name.clone().append_domain(domain).ok())
         .collect();

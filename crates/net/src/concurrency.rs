@@ -107,14 +107,17 @@ impl ConcurrencyLimit {
         let mut state = self.state.lock();
         let is_first = state.in_flight == 0;
         let in_flight = state.in_flight.saturating_add(amount);
-        (is_first || state.is_down || in_flight <= state.size).then(|| {
-            (state.in_flight, state.admitted) = (in_flight, state.admitted.wrapping_add(1));
-            Permit {
-                window: self,
-                amount,
-                first_of: is_first.then_some(state.admitted),
-                began: Instant::now(),
-            }
+        let may_start = is_first || state.is_down || in_flight <= state.size;
+        if !may_start {
+            return None;
+        }
+        state.in_flight = in_flight;
+        state.admitted = state.admitted.wrapping_add(1);
+        Some(Permit {
+            window: self,
+            amount,
+            first_of: is_first.then_some(state.admitted),
+            began: Instant::now(),
         })
     }
 }

@@ -67,10 +67,13 @@ pub(crate) async fn connect(
         return connecting.await.map(TcpStream::Simulated);
     }
     let socket = open(address, buffer_bytes)?;
-    let unlocked =
-        buffer.filter(|buffer| buffer.may_widen && linux::allow_widening(&socket, MAX_WIDE_BYTES));
+    let is_unlocked = if buffer.is_some_and(|buffer| buffer.may_widen) {
+        linux::allow_widening(&socket, MAX_WIDE_BYTES)
+    } else {
+        false
+    };
     let stream = socket.connect(address).await?;
-    if let Some(buffer) = unlocked {
+    if is_unlocked && let Some(buffer) = buffer {
         limit(&SockRef::from(&stream), buffer.bytes);
     }
     #[cfg(feature = "simulation")]

@@ -112,12 +112,13 @@ impl Failure {
             text.unwrap_or_default(),
         );
         // The HTTP client's message is the same for a closed port and for an untrusted certificate.
-        let cause = causes(error)
-            .last()
-            .filter(|_| details.connection.is_some());
-        let cause = cause.map(|cause| one_line(&cause.to_string()));
-        if let Some(cause) = cause.filter(|cause| !failure.text.contains(cause)) {
-            failure.text = format!("{}: {cause}", failure.text);
+        if details.connection.is_some()
+            && let Some(cause) = causes(error).last()
+        {
+            let cause = one_line(&cause.to_string());
+            if !failure.text.contains(&cause) {
+                failure.text = format!("{}: {cause}", failure.text);
+            }
         }
         failure
     }

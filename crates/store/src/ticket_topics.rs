@@ -212,7 +212,8 @@ impl TicketTopics {
     }
 
     fn record(&self, topic: &Topic) {
-        if !topic.holds_tickets.swap(true, Ordering::Relaxed) {
+        let held_tickets = topic.holds_tickets.swap(true, Ordering::Relaxed);
+        if !held_tickets {
             self.generation.fetch_add(1, Ordering::Release);
         }
     }
@@ -395,7 +396,8 @@ mod tests {
     #[tokio::test]
     async fn a_listing_that_misses_a_topic_expires_before_its_first_ticket_is_forwarded() {
         let folder = tempfile::tempdir().unwrap();
-        let ((writer, namespace), (reader, _)) = (replica(folder.path()), replica(folder.path()));
+        let (writer, namespace) = replica(folder.path());
+        let (reader, _) = replica(folder.path());
         let before = Instant::now();
         assert!(!reader.is_complete(before));
         reader.refresh(&namespace, true).await.unwrap();

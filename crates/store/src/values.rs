@@ -125,8 +125,10 @@ impl ValueReader {
             .reader
             .lock()
             .find_lost(&wanted.key(), Instant::now())?;
-        read.has_lost(&wanted.ticket)
-            .then(|| read.subscribe(&wanted.ticket))
+        if !read.has_lost(&wanted.ticket) {
+            return None;
+        }
+        Some(read.subscribe(&wanted.ticket))
     }
 
     /// Starts reading a value, or joins the read that is running. If no memory is free, the read waits for it when

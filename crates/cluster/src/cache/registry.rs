@@ -342,10 +342,13 @@ impl Registry {
         let own = topic.learned()?;
         // All brokers apply the same limit to a topic that overrides both of these.
         let limits = [&own.max_message_bytes, &own.segment_bytes];
-        let inherits = !limits
+        let overrides_both = limits
             .iter()
             .all(|it| it.as_ref().is_some_and(Setting::is_override));
-        let Some(node) = node_id.and_then(|id| self.node(id)).filter(|_| inherits) else {
+        if overrides_both {
+            return Some(own);
+        }
+        let Some(node) = node_id.and_then(|id| self.node(id)) else {
             return Some(own);
         };
         node.read_at.get().filter(|at| *at >= since)?;

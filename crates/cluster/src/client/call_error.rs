@@ -133,12 +133,18 @@ const fn unsupported_hint(api: ApiKey) -> &'static str {
 
 impl CallError {
     /// Combines the errors of all brokers that were tried. A login that failed for the same reason is listed once.
-    pub(crate) fn combine(mut errors: Vec<Self>) -> Self {
+    pub(crate) fn combine(all: Vec<Self>) -> Self {
         let mut reasons = HashSet::new();
-        errors.retain(|error| match error {
-            Self::Authentication { reason, .. } => reasons.insert(reason.clone()),
-            _ => true,
-        });
+        let mut errors = Vec::new();
+        for error in all {
+            let is_new = match &error {
+                Self::Authentication { reason, .. } => reasons.insert(reason.clone()),
+                _ => true,
+            };
+            if is_new {
+                errors.push(error);
+            }
+        }
         match errors.len() {
             0 => Self::Connect(io::Error::other("cluster.bootstrap_servers is empty")),
             1 => errors.remove(0),

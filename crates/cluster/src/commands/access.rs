@@ -34,11 +34,12 @@ impl Cluster {
             Listing::Listed(acls) => facts.host_acls = acls,
             Listing::NoAuthorizer => return,
             Listing::Hidden => {
-                return facts.omitted.push(
+                facts.omitted.push(
                     "whether an ACL names a client's host, which needs the Describe permission on the cluster. Without it, \
                      sizegate also serves the clients that such an ACL denies"
                         .to_owned(),
                 );
+                return;
             }
             Listing::Failed(error) => facts.omitted.push(format!(
                 "whether an ACL denies a client's host, because the ACLs cannot be listed ({error}). While that lasts, \
@@ -46,7 +47,10 @@ impl Cluster {
             )),
         }
         let error = match allowing {
-            Listing::Listed(acls) => return facts.host_acls.extend(acls),
+            Listing::Listed(acls) => {
+                facts.host_acls.extend(acls);
+                return;
+            }
             Listing::NoAuthorizer => return,
             Listing::Hidden => "CLUSTER_AUTHORIZATION_FAILED".to_owned(),
             Listing::Failed(error) => error,
@@ -105,11 +109,11 @@ impl Cluster {
     /// sessions use, if the control plane uses another listener. Leaves out servers that require a login.
     pub async fn client_cluster_ids(&self, connector: &Connector) -> Vec<(HostPort, String)> {
         let control_plane = &self.0.control_plane;
+        if !control_plane.topology.has_own_listener {
+            return Vec::new();
+        }
         let servers = control_plane.bootstrap_servers(Source::Session);
-        let servers = servers
-            .iter()
-            .filter(|_| control_plane.topology.has_own_listener);
-        let ids = servers.map(async |server| {
+        let ids = servers.iter().map(async |server| {
             let mut link = Link::open_anonymously(connector, server.clone())
                 .await
                 .ok()?;

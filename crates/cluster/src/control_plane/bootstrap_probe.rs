@@ -132,9 +132,12 @@ async fn report_login(control_plane: &ControlPlane, answers: &Answers, has_faile
     }
     // If no bootstrap server was asked, one login is enough to test the credentials.
     let candidates = control_plane.candidates(Source::ControlPlane);
-    let extra = match candidates.first().filter(|_| answers.is_empty()) {
-        Some(to) => Some(control_plane.open(to, deadline_in(LOOKUP_TIMEOUT)).await),
-        None => None,
+    let extra = if answers.is_empty()
+        && let Some(to) = candidates.first()
+    {
+        Some(control_plane.open(to, deadline_in(LOOKUP_TIMEOUT)).await)
+    } else {
+        None
     };
     let errors = answers.iter().map(|answer| answer.as_ref().err());
     let mut errors = errors.chain(extra.iter().map(|opened| opened.as_ref().err()));

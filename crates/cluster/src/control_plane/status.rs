@@ -122,7 +122,15 @@ impl LastLogged {
         /// The maximum number of reasons that are logged per outage.
         const MAX_REASONS: usize = 4;
         match error {
-            CallError::Every(errors) => errors.iter().any(|error| self.note_login_failure(error)),
+            CallError::Every(errors) => {
+                for error in errors {
+                    let is_new = self.note_login_failure(error);
+                    if is_new {
+                        return true;
+                    }
+                }
+                false
+            }
             CallError::Authentication { reason, .. } => {
                 // A server's explanation is in parentheses, and may contain a time or a request id.
                 let reason = reason.split(" (").next().unwrap_or_default();
@@ -268,11 +276,13 @@ impl StatusTracker {
         let confirmed =
             cause.filter(|cause| *cause == DegradationCause::LoginFailed || !logged.was_up);
         let is_login = confirmed.is_some_and(|cause| cause != DegradationCause::AdminUnreachable);
-        let mut unlisted = confirmed
-            .filter(|_| !logged.has_listed_features)
-            .map(|cause| self.degradation_by(cause));
+        let mut unlisted = if logged.has_listed_features {
+            None
+        } else {
+            confirmed.map(|cause| self.degradation_by(cause))
+        };
         logged.has_listed_features |= unlisted.is_some();
-        if let Some(degradation) = unlisted.take_if(|_| is_login) {
+        if is_login && let Some(degradation) = unlisted.take() {
             tracing::warn!(
                 error = text,
                 kind = error.label(),

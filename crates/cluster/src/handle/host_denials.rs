@@ -16,11 +16,14 @@ impl Cluster {
         has_broker: bool,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let control_plane = &self.0.control_plane;
-        let deadline = control_plane.host_denials.deadline_for(address, has_broker);
-        deadline.filter(|_| !self.is_degraded()).map(|deadline| {
-            let control_plane = Arc::clone(control_plane);
-            async move { control_plane.host_denials.first_answer(deadline).await }
-        })
+        let deadline = control_plane
+            .host_denials
+            .deadline_for(address, has_broker)?;
+        if self.is_degraded() {
+            return None;
+        }
+        let control_plane = Arc::clone(control_plane);
+        Some(async move { control_plane.host_denials.first_answer(deadline).await })
     }
 
     /// Describes an ACL that denies this client. `user` is `None` unless the broker knows the client by the same name.

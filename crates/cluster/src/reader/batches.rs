@@ -196,7 +196,9 @@ impl Batches<'_> {
                     return Ok(Outcome::OutOfRange);
                 }
                 // The batch may be another partition's.
-                AttemptError::Call(it) if it.error.is_too_long() && self.stop_reading_ahead() => {}
+                AttemptError::Call(it) if it.error.is_too_long() && self.is_reading_ahead() => {
+                    self.stop_reading_ahead();
+                }
                 error => {
                     let reader = &mut *self.reader;
                     (reader.recover(&mut retries, partition, Some(offset), error)).await?;
@@ -217,9 +219,8 @@ impl Batches<'_> {
             why: format!("the broker's response does not contain valid record batches ({what})"),
         })?;
         if let Some(bytes) = batches.iter().map(|batch| batch.bytes.len()).max() {
-            let bytes = *self
-                .batch_bytes
-                .insert(u32::try_from(bytes).unwrap_or(u32::MAX));
+            let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+            self.batch_bytes = Some(bytes);
             self.reader.readers.note_records(bytes);
             self.company = Company::Many;
         }
@@ -229,11 +230,17 @@ impl Batches<'_> {
         Ok(())
     }
 
-    /// Keeps all later partitions out of further requests. Returns whether any could still be in one.
-    fn stop_reading_ahead(&mut self) -> bool {
-        let later = self.cursors.iter_mut().skip(1);
-        let unread = later.filter(|cursor| cursor.ahead_bytes.is_none());
-        unread.map(|cursor| cursor.ahead_bytes = Some(0)).count() > 0
+    /// Returns whether a request may still include a later partition.
+    fn is_reading_ahead(&self) -> bool {
+        let mut later = self.cursors.iter().skip(1);
+        later.any(|cursor| cursor.ahead_bytes.is_none())
+    }
+
+    /// Excludes all later partitions from further requests.
+    fn stop_reading_ahead(&mut self) {
+        for cursor in self.cursors.iter_mut().skip(1) {
+            cursor.ahead_bytes.get_or_insert(0);
+        }
     }
 
     /// Asks one round of questions, and keeps what they have read ahead. Returns the answer for the
@@ -318,7 +325,8 @@ impl Batches<'_> {
         let is_current = question.is_current;
         let mut answer = fetches.ask(question).await.map_err(AttemptError::Call)?;
         // Holding the permission for a later partition would block the current one's large batch.
-        if !is_current && answer.large_batch.take().is_some() {
+        if !is_current && answer.large_batch.is_some() {
+            answer.large_batch = None;
             answer.fetched = FetchedTopic::default();
         }
         Ok(answer)

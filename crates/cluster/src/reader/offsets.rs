@@ -180,8 +180,12 @@ impl TopicReader {
             let mut failures = BTreeMap::new();
             for (partition, answer) in join_all(asked).await.into_iter().flatten() {
                 match answer {
-                    Ok(offset) => drop(found.insert(partition, offset)),
-                    Err(error) => drop(failures.insert(partition, error)),
+                    Ok(offset) => {
+                        found.insert(partition, offset);
+                    }
+                    Err(error) => {
+                        failures.insert(partition, error);
+                    }
                 }
             }
             let Some((partition, error)) = failures.pop_first() else {

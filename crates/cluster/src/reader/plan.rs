@@ -56,7 +56,7 @@ pub(super) fn plan(
     let mut held_bytes = 0_usize;
     for (index, cursor) in cursors.iter().enumerate().take(MAX_PARTITIONS) {
         let leader = leader_of(cursor.partition);
-        let ahead_bytes = cursor.ahead_bytes.filter(|_| index > 0);
+        let ahead_bytes = if index > 0 { cursor.ahead_bytes } else { None };
         held_bytes = held_bytes.saturating_add(ahead_bytes.unwrap_or(0));
         if leaders.len() < max_leaders && leaders.iter().all(|it| it.0 != leader) {
             leaders.push((leader, Vec::new(), 0));

@@ -29,8 +29,12 @@ impl Ranking {
     /// comes first and demoted addresses come last.
     pub(crate) fn order(&self, preferred: &[HostPort], alternatives: &[HostPort]) -> Vec<HostPort> {
         let mut seen = HashSet::new();
-        let all = preferred.iter().chain(alternatives);
-        let mut all: Vec<HostPort> = all.filter(|to| seen.insert(*to)).cloned().collect();
+        let mut all = Vec::new();
+        for to in preferred.iter().chain(alternatives) {
+            if seen.insert(to) {
+                all.push(to.clone());
+            }
+        }
         all.sort_by_cached_key(|to| {
             let good = self.good.iter().position(|good| good.address == *to);
             let demoted = self.demoted.iter().position(|demoted| demoted == to);

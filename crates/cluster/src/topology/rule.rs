@@ -211,9 +211,10 @@ impl Topology {
             self.listener_mut(Source::Session)
                 .ranking
                 .demote(&report.server);
-            let claimed = claimed.into_iter().chain([&report.server]);
-            self.taken_over
-                .extend(claimed.filter(|_| is_from_broker).cloned());
+            if is_from_broker {
+                let claimed = claimed.into_iter().chain([&report.server]);
+                self.taken_over.extend(claimed.cloned());
+            }
         }
     }
 

@@ -298,7 +298,11 @@ impl Replica {
         let ask = |source| {
             let listener = self.topology.listener(source);
             let report = self.report(source, &listener.bootstrap_servers[0], "");
-            report.filter(|_| !listener.bootstraps_at_known_brokers())
+            if listener.bootstraps_at_known_brokers() {
+                None
+            } else {
+                report
+            }
         };
         let reports = Vec::from_iter(
             [Source::ControlPlane]

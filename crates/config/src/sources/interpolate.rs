@@ -44,7 +44,11 @@ fn replace(
         };
         let is_whole = raw.len() == reference.len().saturating_add("${}".len());
         let may_quote = !is_secret || (is_whole && is_variable_name(reference));
-        let if_unset = if_unset.filter(|_| is_variable_name(reference));
+        let if_unset = if is_variable_name(reference) {
+            if_unset
+        } else {
+            None
+        };
         text.push_str(resolve(reference, env, may_quote).or_else(|error| if_unset.ok_or(error))?);
         rest = after;
     }

@@ -212,8 +212,9 @@ fn env_values(env: &Env, file: &Value, report: &mut Report) -> Map<String, Value
     let mut values = Map::new();
     for (path, name, value) in &variables {
         let inner = variables.iter().find(|(other_path, other, _)| {
-            let rest = other_path.strip_prefix(path).filter(|_| other != name);
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+            let rest = other_path.strip_prefix(path);
+            other != name
+                && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
         });
         if let Some((_, other, _)) = inner {
             let text = format!(

@@ -79,7 +79,10 @@ fn unquoted_pattern(text: &str, line: usize) -> Option<&str> {
     let is_about_topics = ["topics", "main", "retry", "dead_letter", "- "]
         .iter()
         .any(|key| line.contains(key));
-    let mut words = line.split(['[', ']', ',', ' ']).filter(|_| is_about_topics);
+    if !is_about_topics {
+        return None;
+    }
+    let mut words = line.split(['[', ']', ',', ' ']);
     let is_pattern = |c: char| c.is_ascii_alphanumeric() || "*?._-{}".contains(c);
     words.find(|word| {
         (word.starts_with('*') || word.contains("{main}")) && word.chars().all(is_pattern)
@@ -94,10 +97,12 @@ fn unquoted_template(text: &str, line: usize) -> Option<&str> {
         .find(|word| word.contains("{topic}"))?;
     let is_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let (before, after) = word.split_once("{topic}")?;
+    if !before.chars().all(is_name) {
+        return None;
+    }
     // The braces that close an enclosing mapping are not part of the name.
     let rest = after.trim_start_matches(is_name);
     word.strip_suffix(rest)
-        .filter(|_| before.chars().all(is_name))
 }
 
 /// An error that stops parsing.

@@ -134,12 +134,13 @@ impl MemoryPlan {
                 SocketBuffer::System => None,
                 SocketBuffer::Bytes(bytes) => Some(bytes),
             },
-            wide_slots: limit_bytes
-                .filter(|_| config.socket_buffer == SocketBuffer::Auto)
-                .map(|bytes| match bytes {
+            wide_slots: match config.socket_buffer {
+                SocketBuffer::Auto => limit_bytes.map(|bytes| match bytes {
                     ..SIDECAR_BYTES => 0,
                     _ => (bytes / LIMIT_PER_SLOT_BYTES).max(MIN_WIDE_SLOTS),
                 }),
+                SocketBuffer::System | SocketBuffer::Bytes(_) => None,
+            },
             limit_bytes,
             budget_bytes: config.memory_budget_bytes,
             working_bytes: None,
@@ -221,7 +222,10 @@ impl MemoryPlan {
 
     /// Returns a warning if the process can exceed its limit.
     pub fn warning(&self) -> Option<String> {
-        let limit = self.limit_text().filter(|_| self.missing_bytes > 0)?;
+        if self.missing_bytes == 0 {
+            return None;
+        }
+        let limit = self.limit_text()?;
         Some(if self.is_derived {
             let advised = if self.has_claim_check {
                 "128MiB with a claim check"
@@ -243,9 +247,10 @@ impl MemoryPlan {
     /// Returns a warning if a few sockets can fill the limit.
     pub(crate) fn socket_warning(&self) -> Option<String> {
         let is_low = self.limit_bytes? < LOW_LIMIT_BYTES;
-        let limit = self
-            .limit_text()
-            .filter(|_| is_low && self.socket_buffer_bytes.is_none())?;
+        if !is_low || self.socket_buffer_bytes.is_some() {
+            return None;
+        }
+        let limit = self.limit_text()?;
         Some(format!(
             "memory.socket_buffer is `system`, so each consumer that stops reading can hold 5 to 32 MiB of the memory \
              limit of {limit}, depending on the kernel, and the process can be killed: remove the setting, or set a \

@@ -101,17 +101,18 @@ impl TlsOverrides {
             Self::Disabled => return None,
             Self::Enabled(own) => own.clone(),
         };
-        let base = base.unwrap_or_default();
+        let mut base = base.unwrap_or_default();
         // `server_name` sets both names, so it also overrides the base's separate ones.
-        let inherits_names = own.server_name.is_none();
+        if own.server_name.is_some() {
+            base.sni_name = None;
+            base.verify_name = None;
+        }
         Some(ClientTls {
             ca_file: own.ca_file.or(base.ca_file),
             identity: own.identity.or(base.identity),
             server_name: own.server_name.or(base.server_name),
-            sni_name: own.sni_name.or(base.sni_name.filter(|_| inherits_names)),
-            verify_name: own
-                .verify_name
-                .or(base.verify_name.filter(|_| inherits_names)),
+            sni_name: own.sni_name.or(base.sni_name),
+            verify_name: own.verify_name.or(base.verify_name),
         })
     }
 }

@@ -218,9 +218,11 @@ fn store_options(
         let Some(text) = value.value() else {
             continue;
         };
-        let from_file = written
-            .strip_suffix("_file")
-            .filter(|_| store_option_name(store, &written).is_none());
+        let from_file = if store_option_name(store, &written).is_some() {
+            None
+        } else {
+            written.strip_suffix("_file")
+        };
         let key = from_file.unwrap_or(&written);
         let Some(name) = store_option_name(store, key) else {
             report.add(path, "is not an option of this store");

@@ -37,12 +37,16 @@ pub fn limit_pipes(max_pipes: usize) {
 /// The system forbids splice(2).
 pub fn try_splice() -> io::Result<()> {
     let tried = (|| {
-        let ((from, mut source), (_sink, to)) = (io::pipe()?, io::pipe()?);
+        let (from, mut source) = io::pipe()?;
+        let (_sink, to) = io::pipe()?;
         source.write_all(&[0])?;
         splice(from, None, to, None, 1, FLAGS)?;
         Ok(())
     })();
-    tried.inspect_err(|_| limit_pipes(0))
+    if tried.is_err() {
+        limit_pipes(0);
+    }
+    tried
 }
 
 /// A pipe and the number of bytes in it.

@@ -73,9 +73,11 @@ impl Unclaimed {
 
     /// Stops tracking a value, and lets its read continue. Returns whether it was unclaimed.
     pub(super) fn remove(&mut self, key: &ValueKey) -> bool {
-        let read = self.reads.pop(key);
-        read.inspect(|read| self.bytes = self.bytes.saturating_sub(read.bytes))
-            .is_some()
+        let Some(read) = self.reads.pop(key) else {
+            return false;
+        };
+        self.bytes = self.bytes.saturating_sub(read.bytes);
+        true
     }
 
     /// Cancels the newest read, whose value would be needed last, and returns its key.

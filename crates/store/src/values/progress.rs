@@ -121,8 +121,10 @@ impl PendingValue {
     /// Returns the time at which the value was found missing or corrupt. An erasure has none, because it is final.
     pub fn lost_at(&self) -> Option<Instant> {
         let (_, given_up_at) = self.loss.failure.get().cloned().unzip();
-        let is_erased = self.loss.has_erased(self.ticket_ms);
-        self.found_at.or(given_up_at).filter(|_| !is_erased)
+        if self.loss.has_erased(self.ticket_ms) {
+            return None;
+        }
+        self.found_at.or(given_up_at)
     }
 
     /// Waits until the first attempt has ended.

@@ -94,7 +94,8 @@ async fn a_cached_value_expires_even_if_it_is_pinned_and_in_use() {
         pending.outcome().await.unwrap();
         pins.push(pending.pin().unwrap());
     }
-    let (mut cache, expiry) = (fixture.values.reader.lock(), Instant::now() + MAX_CACHE_AGE);
+    let mut cache = fixture.values.reader.lock();
+    let expiry = Instant::now() + MAX_CACHE_AGE;
     assert!(cache.evict_expired(before + MAX_CACHE_AGE).is_empty());
     assert!(cache.find(&used.key(), before + MAX_CACHE_AGE).is_some());
     assert!(cache.find(&used.key(), expiry).is_none());

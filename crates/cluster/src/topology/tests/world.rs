@@ -87,11 +87,11 @@ impl World {
         prefix: &str,
     ) -> Option<(String, Vec<(i32, HostPort)>)> {
         let (site, node) = self.resolve(server)?;
-        let stale = site
-            .stale_hosts
-            .as_ref()
-            .filter(|_| node + 1 == site.hosts.len());
-        let hosts = stale.unwrap_or(&site.hosts).iter().take(site.started);
+        let hosts = match &site.stale_hosts {
+            Some(stale) if node + 1 == site.hosts.len() => stale,
+            _ => &site.hosts,
+        };
+        let hosts = hosts.iter().take(site.started);
         let addresses = hosts.map(|host| address(&format!("{prefix}{host}"), server.port));
         Some((site.id.clone(), (0..).zip(addresses).collect()))
     }

@@ -14,7 +14,11 @@ const MAX_SHARED_LIMIT_BYTES: u64 = 1280 * 1024 * 1024;
 pub(super) fn limit_bytes() -> Option<u64> {
     let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
     // The tests must not depend on the container that they run in (`scripts/test/isolate.sh`).
-    let mount = std::env::var_os("TEST_CGROUP_MOUNT").filter(|_| cfg!(debug_assertions));
+    let mount = if cfg!(debug_assertions) {
+        std::env::var_os("TEST_CGROUP_MOUNT")
+    } else {
+        None
+    };
     let mount = mount.unwrap_or_else(|| "/sys/fs/cgroup".into());
     limit_below(Path::new(&mount), &memberships)
 }

@@ -89,7 +89,7 @@ fn section(text: &str, name: &str) -> Vec<(String, String)> {
     for line in text.lines().map(str::trim) {
         if let Some((header, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             is_inside = header.split_whitespace().eq(name.split_whitespace());
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
+        } else if is_inside && let Some((key, value)) = line.split_once('=') {
             // No value that is used contains a space, so the rest of the line is a comment.
             let value = value.split_whitespace().next();
             settings.extend(value.map(|value| (key.trim().to_lowercase(), value.to_owned())));
