@@ -119,11 +119,10 @@ pub fn answer_during(
         )),
         Some(Placement::Store(_)) | None => {}
     }
-    let stopped = case
-        .rule
-        .filter(|rule| matches!(rule.action, Action::Offload | Action::Divert));
-    if let Some(rule) =
-        stopped.filter(|_| facts.config.mode == Mode::Observe && refused_by.is_some())
+    if facts.config.mode == Mode::Observe
+        && refused_by.is_some()
+        && let Some(rule) = case.rule
+        && matches!(rule.action, Action::Offload | Action::Divert)
     {
         notes.push(format!(
             "Rule \"{}\" only observes, because mode: observe stops its action {}. With mode: enforce, these changes may be \

@@ -150,10 +150,10 @@ impl<'a> Case<'a> {
         let may_be_compacted = self
             .is_compacted()
             .unwrap_or(!self.facts.brokers.is_empty());
-        self.policy
-            .placeholder
-            .as_deref()
-            .filter(|_| !may_be_compacted)
+        if may_be_compacted {
+            return None;
+        }
+        self.policy.placeholder.as_deref()
     }
 
     /// Returns the smallest `socket.request.max.bytes` of the brokers.

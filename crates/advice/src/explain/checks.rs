@@ -265,7 +265,8 @@ fn prefer_original(case: &Case<'_>, prediction: &mut Prediction) {
     {
         return;
     }
-    (prediction.offloaded, prediction.forwarded) = (None, Some(prediction.record));
+    prediction.offloaded = None;
+    prediction.forwarded = Some(prediction.record);
     for row in prediction.rows.iter_mut().filter(|row| row.is(Offloads)) {
         row.check.outcome = Observes;
     }
@@ -274,9 +275,10 @@ fn prefer_original(case: &Case<'_>, prediction: &mut Prediction) {
 /// Returns the checks that the producer makes before it sends anything.
 fn client_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
     let question = case.question;
-    let Some(own) =
-        client_limit(question, record).filter(|_| !case.question.producer.skips_own_limits)
-    else {
+    if question.producer.skips_own_limits {
+        return Vec::new();
+    }
+    let Some(own) = client_limit(question, record) else {
         return Vec::new();
     };
     let row = |what, given: Option<u64>, default_bytes, default: &str, target| {

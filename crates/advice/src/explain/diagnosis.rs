@@ -145,11 +145,11 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         is_inexact.then_some(Missing::ExactSize),
         question.client.is_none().then_some(Missing::Client),
     ];
-    let missing = parts
-        .into_iter()
-        .flatten()
-        .filter(|_| is_about_record)
-        .collect();
+    let missing = if is_about_record {
+        parts.into_iter().flatten().collect()
+    } else {
+        Vec::new()
+    };
     let is_refused = ![
         Fact::Observed,
         Fact::Diverted,
@@ -159,13 +159,18 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     .into_iter()
     .any(|fact| found.says(fact));
     let given_library = given.client.as_deref().and_then(reader::library_behind);
+    // A record that the producer refuses never reaches sizegate.
+    let safest = if party == Some(By::Client) {
+        None
+    } else {
+        safest(&found, &question)
+    };
     Some(Diagnosis {
-        // A record that the producer refuses never reaches sizegate.
-        safest: safest(&found, &question).filter(|_| party != Some(By::Client)),
+        safest,
         libraries: given_library.map_or_else(|| found.libraries.clone(), |library| vec![library]),
         verdict: verdict(&found, party),
         producer_remedy: other_records::remedy(&found, &question),
-        refused_by: party.filter(|_| is_refused),
+        refused_by: if is_refused { party } else { None },
         needs_plan: found.needs_plan() && causes.iter().all(|cause| cause.change.is_none()),
         causes,
         missing,
@@ -279,8 +284,10 @@ impl Diagnosis {
     /// Returns whether a client with this id and software uses the library that wrote the message; `None` if either library
     /// is unknown.
     pub fn is_from(&self, client_id: &str, software: Option<&str>) -> Option<bool> {
-        let library =
-            clients::library_of(client_id, software).filter(|_| !self.libraries.is_empty())?;
+        if self.libraries.is_empty() {
+            return None;
+        }
+        let library = clients::library_of(client_id, software)?;
         // The Collector is recognised only by its default client id.
         let base = |library| {
             if library == Library::OtelCollector {

@@ -68,7 +68,9 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
             .any(|other| (other.gate, other.check.limit_bytes) == (row.gate, row.check.limit_bytes))
     };
     observed.retain(|row| !is_enforced(row) && !row.is(Unknown));
-    observed.iter_mut().for_each(|row| row.resolve(Observes));
+    for row in &mut observed {
+        row.resolve(Observes);
+    }
     if observed.iter().any(|row| row.is(Observes)) {
         prediction.remark = Some(sizegate_policy::refusal::EXEMPT_MEMBER.to_owned());
     }
@@ -95,11 +97,16 @@ fn predict_under(case: &Case<'_>, prediction: &mut Prediction) {
         && record.records > 1
         && record.batch_bytes > alone_bytes
         && record.record_bytes > safe_alone_bytes(alone_bytes, Codec::Snappy);
-    match found.first().filter(|_| policy.action != Action::Observe) {
-        Some(first) if policy.offloads(first) => rows = offload(case, prediction, rows),
-        Some(first) if policy.diverts(first) => divert(case, prediction, &mut rows),
-        Some(_) => rows = limit_rows(case, &record),
-        None => {}
+    if policy.action != Action::Observe
+        && let Some(first) = found.first()
+    {
+        if policy.offloads(first) {
+            rows = offload(case, prediction, rows);
+        } else if policy.diverts(first) {
+            divert(case, prediction, &mut rows);
+        } else {
+            rows = limit_rows(case, &record);
+        }
     }
     rows.splice(0..0, offload_maximum_row(case, &record));
     let socket = case.socket().map(|socket| socket.value());
@@ -108,7 +115,9 @@ fn predict_under(case: &Case<'_>, prediction: &mut Prediction) {
         rows.push(frame_row(case, &forwarded, bytes, LimitSource::Broker));
     }
     if policy.action == Action::Observe {
-        rows.iter_mut().for_each(|row| row.resolve(Observes));
+        for row in &mut rows {
+            row.resolve(Observes);
+        }
     }
     prediction.rows.push(frame);
     let is_rewritten = prediction.forwarded != Some(record);
@@ -148,11 +157,11 @@ fn violations(
         .filter(|limit| limit.gate != Gate::Value && Some(*limit) != total);
     let mut limits: Vec<&Limit> = total.into_iter().chain(others).chain(&value).collect();
     limits.sort_by_key(|limit| limit.gate);
-    let codec = policy
-        .codecs
-        .as_ref()
-        .filter(|_| record.codec.is_some())
-        .map(|rule| rule.limit());
+    let codec = if record.codec.is_some() {
+        policy.codecs.as_ref().map(|rule| rule.limit())
+    } else {
+        None
+    };
     let mut found = Vec::from_iter(policy.judge_wire(&facts, case.own, case.tightest));
     found.extend(policy.violations(
         limits.into_iter().chain(&codec),
@@ -213,7 +222,8 @@ fn rows(case: &Case<'_>, record: &EstimatedRecord, found: &[Violation]) -> Vec<R
     }
     let codec = policy.codecs.as_ref().map(|rule| rule.limit());
     for limit in batch.iter().chain(policy.inside_limits()).chain(&codec) {
-        let (mut limit, mut size_bytes) = (limit.clone(), record.size_at(limit.gate));
+        let mut limit = limit.clone();
+        let mut size_bytes = record.size_at(limit.gate);
         match limit.gate {
             gate if found.iter().any(|violation| violation.limit.gate == gate) => continue,
             Gate::Ratio => {
@@ -428,7 +438,9 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
             Some(raise_side),
         )
     } else {
-        rows.iter_mut().for_each(|row| row.resolve(Diverts));
+        for row in rows.iter_mut() {
+            row.resolve(Diverts);
+        }
         let mut row = Row::new(Party::Sizegate, "side topic", copy_bytes, side_bytes, side);
         row.check.outcome = fit;
         rows.push(
@@ -445,8 +457,10 @@ fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
         return;
     };
     prediction.remark = Some(format!("It is not diverted, because {reason}."));
-    for row in rows.iter_mut().filter(|_| cure.is_some()) {
-        row.cure.clone_from(&cure);
+    if cure.is_some() {
+        for row in rows.iter_mut() {
+            row.cure.clone_from(&cure);
+        }
     }
 }
 

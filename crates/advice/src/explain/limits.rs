@@ -87,7 +87,11 @@ pub struct Candidate {
 /// Returns the limits in force. The batch and frame gates are always listed, the others only if they are configured.
 pub(super) fn in_force(case: &Case<'_>, is_offloaded: bool) -> Vec<GateLimit> {
     // The brokers' limit applies to the request after offloading.
-    let socket_bytes = case.socket().map(Setting::value).filter(|_| !is_offloaded);
+    let socket_bytes = if is_offloaded {
+        None
+    } else {
+        case.socket().map(Setting::value)
+    };
     let mut limits = vec![
         batch_limit(case),
         frame_limit(case.facts.policy.frame_bytes, socket_bytes),

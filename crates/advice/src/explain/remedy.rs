@@ -59,12 +59,9 @@ pub(super) fn steps(
                 format!("{symptom} {}", texts.join(" ")),
             ),
             _ if !texts.is_empty() => {
-                texts.extend(
-                    caveats
-                        .iter()
-                        .map(String::as_str)
-                        .filter(|_| *step == Step::Members),
-                );
+                if *step == Step::Members {
+                    texts.extend(caveats.iter().map(String::as_str));
+                }
                 (AdviceState::Change, texts.join(" "))
             }
             Step::Client => (

@@ -119,6 +119,9 @@ fn is_diverted_without_idempotence(case: &Case<'_>) -> bool {
 
 /// Lists the sizes of a record's parts in parentheses.
 fn given_sizes(prediction: &Prediction) -> String {
+    if prediction.is_of_small_records {
+        return String::new();
+    }
     let record = &prediction.record;
     let parts = [
         ("value", record.value_bytes),
@@ -133,7 +136,6 @@ fn given_sizes(prediction: &Prediction) -> String {
         .filter_map(|(part, bytes)| Some(format!("{part} {}", counted(bytes?, "byte"))));
     let each = if record.records > 1 { "each with " } else { "" };
     parts
-        .filter(|_| !prediction.is_of_small_records)
         .reduce(|parts, part| format!("{parts}, {part}"))
         .map_or_else(String::new, |parts| format!(" ({each}{parts})"))
 }
@@ -156,18 +158,18 @@ fn refusal(
 ) -> String {
     let record = &prediction.record;
     let party = party_name(first.check.by);
-    let ticket = record
-        .value_bytes
-        .filter(|_| first.has_ticket)
-        .map(|bytes| {
-            format!(
-                ", with a ticket in place of its {}-byte value,",
-                grouped(bytes)
-            )
-        });
+    let ticket = if first.has_ticket
+        && let Some(bytes) = record.value_bytes
+    {
+        format!(
+            ", with a ticket in place of its {}-byte value,",
+            grouped(bytes)
+        )
+    } else {
+        String::new()
+    };
     let mut text = format!(
-        "{party} refuses it first: {what}{} {}.",
-        ticket.unwrap_or_default(),
+        "{party} refuses it first: {what}{ticket} {}.",
         excess(&first.check)
     );
     let _ = match first.cure {
@@ -202,8 +204,9 @@ fn refusal(
         text.push_str(" No later check would refuse it.");
     }
     // If the question is about such a batch, the sentences above have described it.
-    let full_batch = full_batch.filter(|_| !first.is_total());
-    if let Some(sentence) = full_batch.and_then(|batch| batch.describe(case)) {
+    if !first.is_total()
+        && let Some(sentence) = full_batch.and_then(|batch| batch.describe(case))
+    {
         let _ = write!(text, " {sentence}");
     }
     text
@@ -380,13 +383,10 @@ fn write_remedy(answer: &Answer, text: &mut String) {
             "see the changes above."
         };
         let _ = writeln!(text, "{number}. {step} [{}]: {words}", advice.state);
-        for line in advice
-            .command
-            .iter()
-            .filter(|_| is_shown)
-            .flat_map(|command| command.lines())
-        {
-            let _ = writeln!(text, "     {line}");
+        if is_shown && let Some(command) = &advice.command {
+            for line in command.lines() {
+                let _ = writeln!(text, "     {line}");
+            }
         }
     }
 }

@@ -41,8 +41,10 @@ struct LargestBatch {
 
 fn largest_batch(comparison: &Comparison<'_>, except: &[String]) -> Option<LargestBatch> {
     let topic_limits = comparison.facts.topics.iter().filter_map(|topic| {
-        let is_included = !except.iter().any(|name| **name == *topic.name);
-        let (bytes, source) = topic.batch_limit().filter(|_| is_included)?;
+        if except.iter().any(|name| **name == *topic.name) {
+            return None;
+        }
+        let (bytes, source) = topic.batch_limit()?;
         let key = if source == LimitSource::Segment {
             SEGMENT_BYTES
         } else {

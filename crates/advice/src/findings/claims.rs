@@ -55,10 +55,10 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
 
 /// Returns the sentence on what happens to the values of a topic that would outlive their objects.
 fn consequence(comparison: &Comparison<'_>, holder: &TicketHolder<'_>) -> &'static str {
-    match comparison
-        .placement(holder.topic)
-        .filter(|_| holder.role == HolderRole::Own)
-    {
+    if holder.role != HolderRole::Own {
+        return "";
+    }
+    match comparison.placement(holder.topic) {
         Some(Placement::Limited(Outliving {
             room_bytes: None, ..
         })) => {

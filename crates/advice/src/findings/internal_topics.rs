@@ -98,14 +98,13 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             .rules
             .iter()
             .find(|rule| rule_name == Some(&rule.name) && offloads_by_reference(rule));
-        let offloading_rule = offloading_rule.filter(|_| owner != InternalTopicOwner::Kafka);
         let fix = match offloading_rule {
-            Some(rule) => format!(
+            Some(rule) if owner != InternalTopicOwner::Kafka => format!(
                 "Set {} in the limits of rule {}",
                 lifted(&gates).join(", "),
                 rule.name
             ),
-            None => exemption_rule(
+            _ => exemption_rule(
                 comparison.config,
                 &free_names.next().unwrap_or_default(),
                 &topics,

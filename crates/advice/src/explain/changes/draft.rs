@@ -67,18 +67,19 @@ pub(in crate::explain) fn solve(case: &Case<'_>, first: &Prediction) -> Solution
         notes.extend(draft.make_room(total.is_some()));
     }
     // A limit that might refuse the record is raised too, but only if something must change anyway.
-    for _ in (0..MAX_ROUNDS).take_while(|_| is_refused) {
-        let prediction = draft.inspect(predict);
-        let cures = prediction.obstacles().filter_map(|row| row.cure.clone());
-        let mut cures = draft.full_batch_cures().into_iter().chain(cures);
-        let record = &prediction.record;
-        if !cures.any(|cure| draft.apply(cure, record))
-            && !draft
-                .inspect(|changed| members::cures(case, changed))
-                .into_iter()
-                .any(|cure| draft.apply(cure, record))
-        {
-            break;
+    if is_refused {
+        for _ in 0..MAX_ROUNDS {
+            let prediction = draft.inspect(predict);
+            let cures = prediction.obstacles().filter_map(|row| row.cure.clone());
+            let cures = draft.full_batch_cures().into_iter().chain(cures);
+            let mut has_changed = draft.apply_first(cures, &prediction.record);
+            if !has_changed {
+                let member_cures = draft.inspect(|changed| members::cures(case, changed));
+                has_changed = draft.apply_first(member_cures, &prediction.record);
+            }
+            if !has_changed {
+                break;
+            }
         }
     }
     if let Some(change) = draft.plan.send_less() {
@@ -122,9 +123,9 @@ pub(in crate::explain) fn solve(case: &Case<'_>, first: &Prediction) -> Solution
         let unreadable = last
             .with(MayRefuse)
             .filter(|row| row.check.by == Party::Consumer);
-        unreadable
-            .filter_map(|row| row.cure.clone())
-            .for_each(|cure| consumers.add(cure));
+        for cure in unreadable.filter_map(|row| row.cure.clone()) {
+            consumers.add(cure);
+        }
         changes.extend(consumers.consumer_change(&Question {
             client: Some("librdkafka".to_owned()),
             ..Question::default()
@@ -247,6 +248,21 @@ impl Draft<'_> {
         }
         let batch = self.inspect(|case| FullBatch::of(case, bytes));
         batch.iter().flat_map(FullBatch::cures).collect()
+    }
+
+    /// Applies cures in order until one changes the plan, and returns whether one did.
+    fn apply_first(
+        &mut self,
+        cures: impl IntoIterator<Item = Cure>,
+        record: &EstimatedRecord,
+    ) -> bool {
+        for cure in cures {
+            let has_changed = self.apply(cure, record);
+            if has_changed {
+                return true;
+            }
+        }
+        false
     }
 
     /// Applies a cure, and returns whether that has changed anything.

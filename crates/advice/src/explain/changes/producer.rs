@@ -33,12 +33,16 @@ impl Plan {
         let batch_bytes = batch_bytes
             .and_then(|bytes| bytes.saturating_mul(100).checked_div(profile.batch_percent));
         // franz-go does not start if its limit for a batch exceeds that for a request.
-        let is_franz = profile.is_franz();
-        let bounded_batch_bytes = smaller_request_bytes
-            .filter(|_| is_franz)
-            .map(|bytes| bytes.min(profile.default_bytes));
-        let raised_bytes =
-            limit_bytes.filter(|_| profile.batch != profile.limit || records.is_none());
+        let bounded_batch_bytes = if profile.is_franz() {
+            smaller_request_bytes.map(|bytes| bytes.min(profile.default_bytes))
+        } else {
+            None
+        };
+        let raised_bytes = if profile.batch == profile.limit && records.is_some() {
+            None
+        } else {
+            limit_bytes
+        };
         let settings = [
             filled(profile.limit, raised_bytes),
             filled(profile.buffer, self.values.get(&Target::Buffer).copied()),
@@ -54,15 +58,16 @@ impl Plan {
                 template => template.replace("$C", codec.label()),
             }),
         ];
-        let upload_settings = profile.upload_settings(&self.needs);
-        let upload_settings = upload_settings
-            .iter()
-            .filter(|_| self.offloads == Some(true));
+        let upload_settings = if self.offloads == Some(true) {
+            profile.upload_settings(&self.needs)
+        } else {
+            &[]
+        };
         let settings = Vec::from_iter(
             settings
                 .into_iter()
                 .flatten()
-                .chain(upload_settings.map(|&setting| setting.to_owned())),
+                .chain(upload_settings.iter().map(|&setting| setting.to_owned())),
         );
         let prefix = framework.map_or("", Framework::settings_prefix);
         let mut lines = Vec::new();
@@ -73,13 +78,17 @@ impl Plan {
                 lines.push(line);
             }
         }
-        let by_hand = records.filter(|_| profile.batch.is_empty()).map(|records| {
-            format!(
+        let by_hand = if profile.batch.is_empty()
+            && let Some(records) = records
+        {
+            Some(format!(
                 "{}, with at most {} records each.",
                 question.library().fewer_records(),
                 grouped(records)
-            )
-        });
+            ))
+        } else {
+            None
+        };
         let place = settings
             .first()
             .map(|line| match (framework, question.known_profile()) {
@@ -108,10 +117,15 @@ impl Plan {
                 .then_some("The setting below also limits a single record, so the client then rejects larger ones."),
             bounded_batch_bytes.map(|_| "The client does not start if its batch limit exceeds its write limit."),
         ];
+        let upload = if place.is_some() {
+            self.describe_upload()
+        } else {
+            None
+        };
         let text = by_hand
             .into_iter()
             .chain(self.describe_room(question))
-            .chain(self.describe_upload().filter(|_| place.is_some()))
+            .chain(upload)
             .chain(caveats.into_iter().flatten().map(str::to_owned))
             .chain(place)
             .reduce(|first, second| first + " " + &second)?;
@@ -194,9 +208,11 @@ impl Plan {
                 " In franz-go, sarama and kafka-go, that limit"
             ));
         }
-        let (step, kind) = bytes(Target::Fetch).map_or((Step::Client, "producer"), |_| {
+        let (step, kind) = if bytes(Target::Fetch).is_some() {
             (Step::Consumers, "consumer")
-        });
+        } else {
+            (Step::Client, "producer")
+        };
         Some(Change::new(step, kind, None, &text, String::new()))
     }
 

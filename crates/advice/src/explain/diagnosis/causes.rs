@@ -57,7 +57,9 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
         let is_batch_small = found
             .number(Field::BatchBytes)
             .is_some_and(|bytes| Some(bytes) < found.number(Field::LimitBytes));
-        causes.retain(|_| !is_batch_small);
+        if is_batch_small {
+            causes.clear();
+        }
         causes.insert(
             0,
             Cause {
@@ -86,14 +88,18 @@ impl Error<'_> {
         cures: impl IntoIterator<Item = Cure>,
     ) -> Cause {
         let mut plan = Plan::new(self.needs, None);
-        cures.into_iter().for_each(|cure| plan.add(cure));
+        for cure in cures {
+            plan.add(cure);
+        }
         self.planned(party, setting, text, &plan)
     }
 
     fn planned(&self, party: By, setting: &str, text: &str, plan: &Plan) -> Cause {
-        let in_words = plan
-            .client_change_in_words()
-            .filter(|_| self.question.known_profile().is_none());
+        let in_words = if self.question.known_profile().is_none() {
+            plan.client_change_in_words()
+        } else {
+            None
+        };
         let change = in_words.or_else(|| {
             plan.changes(self.question, &Commands::for_server("BROKER:9092"))
                 .pop()
@@ -123,9 +129,11 @@ impl Error<'_> {
             .or(found.fact_bytes(Fact::Payload))
             .or(found.number(Field::BatchBytes))
             .is_some();
-        let limit_bytes = found
-            .number(Field::LimitBytes)
-            .filter(|_| party == By::Client || !found.suspects.contains(&Suspect::Producer));
+        let limit_bytes = if party == By::Client || !found.suspects.contains(&Suspect::Producer) {
+            found.number(Field::LimitBytes)
+        } else {
+            None
+        };
         let may_be_recompressed = found.notes(Note::Recompressed)
             || found.says(Fact::Forwarded)
                 && found.is_compressed()
@@ -147,12 +155,14 @@ impl Error<'_> {
             None => " Raise it, or send less.",
         };
         // With a size, the change states the rule.
-        let rule = self
-            .question
-            .profile()
-            .raising_rule(&self.needs)
-            .filter(|_| target == Target::Producer && size_bytes.is_none())
-            .map_or_else(String::new, |rule| format!(" {rule}"));
+        let rule = if target == Target::Producer
+            && size_bytes.is_none()
+            && let Some(rule) = self.question.profile().raising_rule(&self.needs)
+        {
+            format!(" {rule}")
+        } else {
+            String::new()
+        };
         let cures = [(target, size_bytes), (Target::Buffer, buffer)];
         let cures = cures
             .into_iter()
@@ -184,7 +194,13 @@ impl Error<'_> {
     fn describe(&self, suspect: Suspect) -> Cause {
         let profile = self.question.profile();
         let record = self.record;
-        let known = |name: Option<&'static str>| name.filter(|_| self.question.client.is_some());
+        let known = |name: Option<&'static str>| {
+            if self.question.client.is_some() {
+                name
+            } else {
+                None
+            }
+        };
         let name = |template| known(name_in(template)).unwrap_or_default();
         let own_bytes =
             record.and_then(|record| Some(client_limit(self.question, &record)?.size_bytes));
@@ -297,10 +313,11 @@ impl Error<'_> {
                     .map_or("Send fewer records at once".to_owned(), |name| {
                         format!("Limit {name} in {place} so that a batch fits the topic")
                     });
-                let unless = self
-                    .needs
-                    .rule
-                    .map_or("", |_| ", unless it has large records");
+                let unless = if self.needs.rule.is_some() {
+                    ", unless it has large records"
+                } else {
+                    ""
+                };
                 let text = format!(
                     "The limit applies to a whole batch, so small records may be too large together. {advice}{unless}."
                 );
@@ -344,12 +361,10 @@ impl Error<'_> {
             self.found.suspects.first()?,
             Suspect::Socket | Suspect::Sasl | Suspect::Response | Suspect::Overfetch
         );
-        let size: i32 = self
-            .found
-            .text(Field::SizeBytes)
-            .filter(|_| is_frame)?
-            .parse()
-            .ok()?;
+        if !is_frame {
+            return None;
+        }
+        let size: i32 = self.found.text(Field::SizeBytes)?.parse().ok()?;
         let first = size.to_be_bytes();
         let is_text = first
             .iter()

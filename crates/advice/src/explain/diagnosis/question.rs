@@ -38,10 +38,14 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
             .or(max_compressed_bytes(found, &question));
     }
     let is_suspect = found.suspects.contains(&Suspect::Producer);
-    question.max_request_size = given
-        .max_request_size
-        .or(found.number(Field::LimitBytes).filter(|_| is_suspect));
-    let refused_batch_bytes = found.refused_batch_bytes().filter(|_| !given.has_sizes());
+    if is_suspect {
+        question.max_request_size = given.max_request_size.or(found.number(Field::LimitBytes));
+    }
+    let refused_batch_bytes = if given.has_sizes() {
+        None
+    } else {
+        found.refused_batch_bytes()
+    };
     question.producer = Producer {
         compression: text(Field::Codec),
         idempotent: is_idempotent(found),
@@ -149,7 +153,11 @@ fn other_size(found: &Found, given: &Question) -> Option<Mistake> {
 /// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message
 /// without the exact size. If it has a bound, the sizes may exceed that by a tenth, which is the least margin of a new limit.
 fn completes_message(found: &Found, question: &Question) -> bool {
-    let refused_bytes = found.size().filter(|_| found.has(Field::AtLeastBytes));
+    let refused_bytes = if found.has(Field::AtLeastBytes) {
+        found.size()
+    } else {
+        None
+    };
     let bound_bytes = [
         found.number(Field::UncompressedAtLeastBytes),
         found.number(Field::UncompressedBytes),
@@ -210,16 +218,25 @@ fn add_sizes(found: &Found, question: &mut Question) {
     let is_whole = records == 1
         || !found.is_alone() && !gate.is_some_and(Gate::is_per_record)
         || found.lists(Field::AlsoGates, Gate::Uncompressed.label());
-    let batch = found.number(Field::BatchBytes).filter(|_| is_whole);
+    let batch = if is_whole {
+        found.number(Field::BatchBytes)
+    } else {
+        None
+    };
     // A bound on the batch says less than the size of a record that the message names among several.
-    let bound = found
-        .number(Field::UncompressedAtLeastBytes)
-        .filter(|_| records == 1 || found.is_total());
-    let uncompressed = found
-        .number(Field::UncompressedBytes)
-        .or(bound)
-        .filter(|_| is_whole)
-        .or(batch.filter(|_| !is_compressed));
+    let bound = if records == 1 || found.is_total() {
+        found.number(Field::UncompressedAtLeastBytes)
+    } else {
+        None
+    };
+    let stated = found.number(Field::UncompressedBytes).or(bound);
+    let uncompressed = if !is_whole {
+        None
+    } else if is_compressed {
+        stated
+    } else {
+        stated.or(batch)
+    };
     // A sample's bound grows with the length that one record declares, and an average would hide that record.
     let is_of_one = bound.is_some() && found.is_of_unnamed_record();
     if found.is_total() && !is_of_one || gate == Some(Gate::Codec) {
@@ -251,8 +268,10 @@ fn add_sizes(found: &Found, question: &mut Question) {
     let by_franz = found
         .fact_bytes(Fact::Compressed)
         .filter(|bytes| Some(*bytes) != record);
-    let compressed = batch
-        .filter(|_| is_compressed)
-        .or(by_franz.map(|bytes| bytes.saturating_add(BATCH_HEADER_BYTES)));
+    let compressed = if is_compressed && batch.is_some() {
+        batch
+    } else {
+        by_franz.map(|bytes| bytes.saturating_add(BATCH_HEADER_BYTES))
+    };
     question.compressed_bytes = compressed.filter(|bytes| *bytes >= BATCH_HEADER_BYTES);
 }

@@ -132,8 +132,10 @@ impl Found {
 
     /// Returns the size of the largest of several records, if it may be too large on its own.
     pub(super) fn blamed_bytes(&self) -> Option<u64> {
+        if self.notes(Note::Total) {
+            return None;
+        }
         self.number(Field::LargestBytes)
-            .filter(|_| !self.notes(Note::Total))
     }
 
     pub(super) fn text(&self, field: Field) -> Option<&str> {
@@ -201,14 +203,16 @@ impl Found {
             .any(|fact| self.says(fact))
             || self.is_unreadable()
             || self.lacks_memory();
+        if is_other || !self.is_of_several() {
+            return None;
+        }
         let sizes = [
             Field::BatchBytes,
             Field::UncompressedBytes,
             Field::UncompressedAtLeastBytes,
         ]
         .map(|field| self.number(field));
-        let bytes = sizes.into_iter().fold(self.size(), Option::max);
-        bytes.filter(|_| self.is_of_several() && !is_other)
+        sizes.into_iter().fold(self.size(), Option::max)
     }
 
     /// Returns whether the message says that the batch is compressed.

@@ -14,7 +14,9 @@ impl Comparison<'_> {
         let mut names = Vec::new();
         for (side, origins) in super::origins_by_side_topic(self) {
             names.extend(origins.iter().map(|origin| origin.name.to_string()));
-            names.extend(self.topic(&side).map(|_| side));
+            if self.topic(&side).is_some() {
+                names.push(side);
+            }
         }
         names.sort();
         names.dedup();

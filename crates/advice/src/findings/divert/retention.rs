@@ -85,7 +85,9 @@ pub(super) fn too_short(
     let by_append_time = origins
         .iter()
         .find(|origin| uses_append_time(origin) == Some(true));
-    if let Some(origin) = by_append_time.filter(|_| uses_append_time(side) == Some(false)) {
+    if let Some(origin) = by_append_time
+        && uses_append_time(side) == Some(false)
+    {
         for (topic, kind) in [(*origin, "LogAppendTime"), (side, "CreateTime")] {
             let source = topic.uses_append_time()?.source();
             values.push(ComparedValue::new(

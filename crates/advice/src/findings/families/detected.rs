@@ -16,6 +16,9 @@ pub(super) fn shortened(
     family: &Family,
     problem: Occurrence,
 ) -> Occurrence {
+    if problem.rule != FindingRule::FamilyMemberTooSmall || comparison.is_member(&family.main) {
+        return problem;
+    }
     let limits = family
         .members
         .iter()
@@ -23,9 +26,7 @@ pub(super) fn shortened(
     let record_bytes = limits
         .collect::<Option<Vec<_>>>()
         .and_then(|limits| limits.into_iter().min());
-    let Some(record_bytes) = record_bytes.filter(|_| {
-        problem.rule == FindingRule::FamilyMemberTooSmall && !comparison.is_member(&family.main)
-    }) else {
+    let Some(record_bytes) = record_bytes else {
         return problem;
     };
     let headroom_bytes = comparison.policy.families().headroom_bytes();

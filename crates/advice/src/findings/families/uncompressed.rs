@@ -21,10 +21,10 @@ pub(super) fn find(comparison: &Comparison<'_>, family: &Family) -> Vec<Occurren
     let is_uncompressed = comparison
         .topic(&family.main)
         .is_some_and(|main| main.stored_codec() == Some(Codec::None));
-    let Some(main) = comparison
-        .own_batch_limit(&family.main)
-        .filter(|_| !is_uncompressed)
-    else {
+    if is_uncompressed {
+        return Vec::new();
+    }
+    let Some(main) = comparison.own_batch_limit(&family.main) else {
         return Vec::new();
     };
     let members = family.members.iter();

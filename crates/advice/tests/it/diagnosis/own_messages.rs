@@ -56,7 +56,11 @@ fn refusal(
         largest,
         seen: largest,
     };
-    let record = summaries().next().filter(|_| limit.gate.is_per_record());
+    let record = if limit.gate.is_per_record() {
+        summaries().next()
+    } else {
+        None
+    };
     let violation = Violation {
         limit,
         size: Size::Exact(size),

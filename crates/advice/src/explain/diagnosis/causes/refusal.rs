@@ -109,9 +109,8 @@ impl Error<'_> {
                 "The change depends on the batch's records, the configuration and the topics' settings.",
                 None,
             );
-        } else if let Some(record_bytes) = found
-            .number(Field::LargestBytes)
-            .filter(|_| found.notes(Note::Total))
+        } else if found.notes(Note::Total)
+            && let Some(record_bytes) = found.number(Field::LargestBytes)
         {
             return ours(
                 key,
@@ -135,12 +134,17 @@ impl Error<'_> {
         let size_bytes = found
             .stated_bytes()
             .max(self.record.map(|record| record.size_at(limit.gate)));
-        let wire_bytes = found
-            .number(Field::BatchBytes)
-            .filter(|_| !found.is_alone());
-        let size_bytes = size_bytes.filter(|_| limit.gate != Gate::Ratio || wire_bytes.is_some());
-        let cure = size_bytes
-            .map(|bytes| Cure::of_limit(&limit, &self.topic(), bytes, wire_bytes.unwrap_or(1)));
+        let wire_bytes = if found.is_alone() {
+            None
+        } else {
+            found.number(Field::BatchBytes)
+        };
+        let cure = if limit.gate == Gate::Ratio && wire_bytes.is_none() {
+            None
+        } else {
+            size_bytes
+                .map(|bytes| Cure::of_limit(&limit, &self.topic(), bytes, wire_bytes.unwrap_or(1)))
+        };
         let (setting, text) = match (&cure, limit.gate) {
             (Some(Cure::Raise(Target::Writer(_), _)), _) => (
                 "families",
