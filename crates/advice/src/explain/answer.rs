@@ -185,12 +185,8 @@ pub fn answer_during(
             .map(|_| refused_by.is_none())
             .filter(|passes| !passes || question.basis != Some(SizeBasis::LowerBound)),
         refused_by,
-        verdict: predicted
-            .map(|found| text::verdict(&case, found, &outages))
-            .unwrap_or_default(),
-        remedy: predicted
-            .map(|found| remedy::steps(&case, found, &changes, &caveats))
-            .unwrap_or_default(),
+        verdict: predicted.map_or_default(|found| text::verdict(&case, found, &outages)),
+        remedy: predicted.map_or_default(|found| remedy::steps(&case, found, &changes, &caveats)),
         unseen: facts.unseen.clone(),
         safest: predicted.and_then(|found| divert::for_prediction(&case, found)),
         changes,

@@ -137,7 +137,7 @@ fn given_sizes(prediction: &Prediction) -> String {
     let each = if record.records > 1 { "each with " } else { "" };
     parts
         .reduce(|parts, part| format!("{parts}, {part}"))
-        .map_or_else(String::new, |parts| format!(" ({each}{parts})"))
+        .map_or_default(|parts| format!(" ({each}{parts})"))
 }
 
 fn excess(check: &Check) -> String {

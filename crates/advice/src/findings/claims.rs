@@ -181,7 +181,7 @@ fn short_retention(
         ComparedValue::new(
             &*holder.holder,
             RETENTION_MS,
-            retention.map_or_else(String::new, |setting| setting.value().to_string()),
+            retention.map_or_default(|setting| setting.value().to_string()),
             retention.map_or("", |setting| setting.source().label()),
         ),
         ComparedValue::new(

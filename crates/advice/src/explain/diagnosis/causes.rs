@@ -218,12 +218,11 @@ impl Error<'_> {
             ),
             Suspect::Program => {
                 let setting = self.found.setting.as_deref();
-                let named = setting.map(|setting| {
+                let named = setting.map_or_default(|setting| {
                     format!(" The message names {setting}, so check that setting first.")
                 });
                 let text = format!(
-                    "The program has a size limit of its own, which it checks before it sends a record.{}",
-                    named.unwrap_or_default()
+                    "The program has a size limit of its own, which it checks before it sends a record.{named}"
                 );
                 self.cause(By::Client, setting.unwrap_or_default(), &text, [])
             }

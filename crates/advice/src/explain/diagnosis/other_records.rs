@@ -14,11 +14,10 @@ pub(super) fn remedy(found: &Found, question: &Question) -> Option<String> {
         let limit_bytes = found.number(Field::LimitBytes)?;
         let location = question
             .framework()
-            .map(|framework| format!(" {}.", framework.setting_location("batch.size")));
+            .map_or_default(|framework| format!(" {}.", framework.setting_location("batch.size")));
         Some(format!(
             "This Java client cannot split a batch that its batch.size allows, so set batch.size \
-             below {limit_bytes} to deliver the other records.{}",
-            location.unwrap_or_default()
+             below {limit_bytes} to deliver the other records.{location}"
         ))
     } else if found.notes(Note::Sequenced) && found.has(Field::ProducerStops) {
         Some(

@@ -119,7 +119,7 @@ pub fn find_in_markers(
         Some(MaxRecordAge::Forever) | None => claim.retention,
     });
     let longest = ages.max().map(MaxRecordAge::AtMost);
-    longest.map_or_else(Vec::new, |longest| retired_keys(keys, used, longest, now))
+    longest.map_or_default(|longest| retired_keys(keys, used, longest, now))
 }
 
 /// Like [`find_in_markers`], for the markers of the reference store. Its objects live as long as their tickets.
@@ -135,7 +135,7 @@ pub fn find_in_reference_markers(
         .filter(|holder| holder.lifetime == Lifetime::Reference);
     let ages = ticket_ages(comparison, marked, held);
     let longest = ages.map(|age| age.unwrap_or(MaxRecordAge::Forever)).max();
-    longest.map_or_else(Vec::new, |longest| retired_keys(keys, used, longest, now))
+    longest.map_or_default(|longest| retired_keys(keys, used, longest, now))
 }
 
 /// Reports the used keys that are missing or changed, if tickets that stay for `longest` may still need them.
