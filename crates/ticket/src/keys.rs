@@ -108,7 +108,7 @@ impl SigningKey {
     /// # Errors
     /// See [`KeyError`].
     pub fn from_text(id: &str, secret: &str) -> Result<Self, KeyError> {
-        let trimmed = secret.strip_prefix(BYTE_ORDER_MARK).unwrap_or(secret);
+        let trimmed = secret.trim_prefix(BYTE_ORDER_MARK);
         let trimmed = trimmed.trim_end_matches(['\r', '\n']);
         let mac = |secret: &str| {
             Hmac::new_from_slice(secret.as_bytes()).map_err(|_| KeyError::ShortSecret)

@@ -244,6 +244,7 @@ impl Verifier {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::SystemTime;
 
     use super::*;
@@ -379,7 +380,7 @@ mod tests {
         for signature in [signature, for_local_topic] {
             let rejection = verify(keys.clone(), "copy", (ticket.clone(), signature));
             let cause = rejection.unwrap_err().cause;
-            assert!(matches!(cause, RejectionCause::Signature(_)), "{cause:?}");
+            assert_matches!(cause, RejectionCause::Signature(_));
         }
     }
 
@@ -391,6 +392,6 @@ mod tests {
         assert!(verify(renamed(), "a", issued("west", "a")).is_err());
         let missing = verify(keys(&[("k2", 2)]), "copy", issued("east", "a")).unwrap_err();
         assert_eq!(missing.why, TicketVerifyError::UnknownKey);
-        assert!(matches!(missing.cause, RejectionCause::Signature(_)));
+        assert_matches!(missing.cause, RejectionCause::Signature(_));
     }
 }

@@ -186,7 +186,7 @@ impl BatchVisits {
         let is_same_group = history
             .as_ref()
             .is_some_and(|history| history.group.is_some() && history.group == group);
-        let visits = history.map(|history| history.visits).unwrap_or_default();
+        let visits = history.map_or_default(|history| history.visits);
         let visits = visits.into_iter().map(|visit| Visit {
             is_inherited: true,
             ..visit

@@ -116,10 +116,11 @@ impl OtherLimits {
                 Gate::Headers => Some((Field::LargeHeadersBytes, "the headers have")),
                 _ => None,
             };
-            let size = part.map_or_else(String::new, |(field, words)| {
+            if let Some((field, _)) = part {
                 message.details.add_number(field, size.bytes());
-                format!("; {words} {}", grouped(size.bytes()))
-            });
+            }
+            let size =
+                part.map_or_default(|(_, words)| format!("; {words} {}", grouped(size.bytes())));
             phrases.push(format!("{setting} ({}{size})", grouped(limit.value)));
         }
         let last = phrases.pop()?;
@@ -156,7 +157,7 @@ fn exceeded(
     facts: &BatchFacts,
 ) -> Vec<Violation> {
     let records = [violation.record, facts.largest.or(facts.seen)];
-    let sizes = records.map(|record| record.map(lower_bounds).unwrap_or_default());
+    let sizes = records.map(|record| record.map_or_default(lower_bounds));
     let mut found: Vec<Violation> = Vec::new();
     // Only a sample shows whether the data is exempt from a rule's codecs.
     for limit in limits.iter().filter(|limit| limit.gate != Gate::Codec) {

@@ -13,7 +13,7 @@ const ID_DIGITS: usize = 8;
 
 /// Returns the name of a scratch topic, or `None` if `model` is too long to be part of a topic name.
 pub fn scratch_topic(id: u32, model: Option<&str>) -> Option<String> {
-    let like = model.map_or(String::new(), |model| format!("{LIKE}{model}"));
+    let like = model.map_or_default(|model| format!("{LIKE}{model}"));
     let name = format!("{PREFIX}{id:0ID_DIGITS$x}{like}");
     (name.len() <= MAX_TOPIC_NAME_BYTES).then_some(name)
 }

@@ -154,7 +154,7 @@ pub(crate) fn value_after_change(
 ) -> ValueAfterChange {
     let held = known.and_then(|known| known.of(key));
     let inherited =
-        || ValueAfterChange::Inherited(held.map(|held| held.inherited.clone()).unwrap_or_default());
+        || ValueAfterChange::Inherited(held.map_or_default(|held| held.inherited.clone()));
     let last = change.ops.iter().rev().find(|(of, _)| *of == key);
     match (last, change.kind) {
         (Some((_, ConfigOp::Set(text))), _) => ValueAfterChange::Set(ConfigValue::read(key, text)),

@@ -277,8 +277,7 @@ pub(super) fn into_bytes(frame: &Bytes, pieces: Vec<Piece>) -> Vec<Bytes> {
     let bytes = |piece| match piece {
         Piece::Original(range) => frame
             .get(range)
-            .map(|part| frame.slice_ref(part))
-            .unwrap_or_default(),
+            .map_or_default(|part| frame.slice_ref(part)),
         Piece::Made(bytes) => bytes,
     };
     pieces.into_iter().map(bytes).collect()

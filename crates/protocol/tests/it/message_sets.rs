@@ -1,5 +1,7 @@
 //! Tests the inspection of message sets, the record format of Produce before version 3.
 
+use std::assert_matches;
+
 use sizegate_protocol::inspect::{
     ContentLimits, InspectOptions, InspectVerdict, Proof, Scratch, inspect_message_set,
 };
@@ -99,10 +101,8 @@ fn a_converted_message_set_is_over_the_limit_only_if_its_checksums_are_valid() {
     ] {
         let scratch = &mut Scratch::new();
         let found = inspect_message_set(&sound, &limits, effort, scratch);
-        assert!(
-            matches!(found.finding, InspectVerdict::Over(over) if told(&over) == expected),
-            "{found:?}"
-        );
+        assert_matches!(found.finding, InspectVerdict::Over(over) if told(&over) == expected,
+            "{found:?}");
         assert_eq!(found.uncompressed, Some(Size::Exact(stored)));
         assert_eq!(scratch.violations().len(), noted);
         let found = inspect_message_set(&damaged, &limits, effort, scratch);
@@ -129,7 +129,7 @@ fn checking_all_gates_continues_after_the_first_oversized_message() {
         InspectOptions::VERDICT.with_all_gates(),
         scratch,
     );
-    assert!(matches!(found.finding, InspectVerdict::Over(over) if over.gate == Gate::Value));
+    assert_matches!(found.finding, InspectVerdict::Over(over) if over.gate == Gate::Value);
     let gates: Vec<Gate> = scratch.violations().iter().map(|over| over.gate).collect();
     assert_eq!(gates, [Gate::Value, Gate::Key, Gate::Uncompressed]);
 }

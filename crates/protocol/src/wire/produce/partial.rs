@@ -143,6 +143,8 @@ impl ProduceLayout {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::wire::Writer;
     use crate::wire::produce::FIRST_TOPIC_ID_VERSION;
@@ -248,8 +250,9 @@ mod tests {
             let mut layout = ProduceLayout::default();
             for received in 0..=short.len() {
                 let ahead = layout.read_ahead(&short[..received], short.len(), version);
-                assert!(
-                    matches!(ahead, PartialParse::Later(_) | PartialParse::Never),
+                assert_matches!(
+                    ahead,
+                    PartialParse::Later(_) | PartialParse::Never,
                     "{version} {received}"
                 );
             }

@@ -1,5 +1,7 @@
 //! Tests that decoding a decompression bomb (1 GiB of zeros) stops at the limit, in every codec.
 
+use std::assert_matches;
+
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict, Undecodable};
 use sizegate_protocol::vocabulary::{Codec, Gate, Size};
 use sizegate_test_support::inspect::bomb::{small_bombs, snappy_bombs};
@@ -30,7 +32,7 @@ fn a_gibibyte_of_zeros_in_any_codec_is_refused_without_unpacking_it() {
                 panic!("{codec} {gate}: {found:?}")
             };
             assert_eq!(over.gate, gate, "{codec}");
-            assert!(matches!(over.size, Size::AtLeast(_)), "{codec}: {over:?}");
+            assert_matches!(over.size, Size::AtLeast(_), "{codec}: {over:?}");
             assert!(found.decoded_bytes < 32 << 20, "{codec} {gate}: {found:?}");
         }
         let bounded = inspect_with(
@@ -58,11 +60,9 @@ fn xerial_chunks_that_claim_fifty_megabytes_and_hold_nothing_are_undecodable() {
         ..ContentLimits::NONE
     };
     let found = check_limits(&batch_of(Codec::Snappy, &payload, 1), &limits);
-    assert!(
-        matches!(
-            found.finding,
-            InspectVerdict::Undecodable(Undecodable::Payload(_))
-        ),
+    assert_matches!(
+        found.finding,
+        InspectVerdict::Undecodable(Undecodable::Payload(_)),
         "{found:?}"
     );
     assert_eq!(found.decoded_bytes, 0);

@@ -1,5 +1,7 @@
 //! Tests every gate in every codec with sizes of limit − 1, limit and limit + 1.
 
+use std::assert_matches;
+
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
     ContentLimits, InspectOptions, InspectVerdict, RecordSummary, Scratch, SizeViolation, inspect,
@@ -253,14 +255,14 @@ fn the_largest_record_is_known_when_only_the_batch_is_over() {
         ],
     );
     let found = check_limits(&batch, &limit(Gate::Uncompressed, 32_768));
-    assert!(matches!(
+    assert_matches!(
         found.finding,
         InspectVerdict::Over(SizeViolation {
             gate: Gate::Uncompressed,
             record: None,
             ..
         })
-    ));
+    );
     assert_eq!(
         found.largest.map(|record| record.record_bytes),
         Some(20_011)

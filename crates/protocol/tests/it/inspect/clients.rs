@@ -1,5 +1,6 @@
 //! Checks the measured sizes of real clients' batches against `tests/data/batches/index.json`.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
 use std::ops::ControlFlow;
@@ -193,8 +194,9 @@ fn limits_of_exactly_the_measured_sizes_pass_every_client_and_one_less_refuses()
                 ..exact
             },
         ] {
-            assert!(
-                matches!(check_limits(batch, &tight).finding, InspectVerdict::Over(_)),
+            assert_matches!(
+                check_limits(batch, &tight).finding,
+                InspectVerdict::Over(_),
                 "{}: {tight:?}",
                 expected.file
             );

@@ -1,5 +1,7 @@
 //! Tests that inspection uses the cheapest method that can prove a verdict, and skips the more expensive methods.
 
+use std::assert_matches;
+
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::inspect::{
     ContentLimits, InspectOptions, InspectVerdict, Proof, Scratch, inspect,
@@ -97,10 +99,7 @@ fn a_gzip_batch_is_decoded_only_if_its_maximum_expansion_could_exceed_the_limit(
     );
     assert_eq!(found.uncompressed, Some(Size::Exact(exact)));
     let found = limited_to(exact - 1);
-    assert!(
-        matches!(found.finding, InspectVerdict::Over(_)),
-        "{found:?}"
-    );
+    assert_matches!(found.finding, InspectVerdict::Over(_), "{found:?}");
     assert_eq!(found.proof, Proof::Decode);
 }
 

@@ -1,6 +1,8 @@
 //! Tests batches that declare wrong sizes or counts. Inspection must either measure the actual content or report the batch
 //! as undecodable.
 
+use std::assert_matches;
+
 use sizegate_protocol::batch::RecordError;
 use sizegate_protocol::codec::DecodeError;
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict, Undecodable};
@@ -94,10 +96,7 @@ fn a_truncated_record_is_undecodable_rather_than_over_its_limit() {
 fn a_truncated_batch_fails_the_crc_check() {
     let mut batch = batch(Codec::Zstd, &[value(text(1, 100))]);
     batch.pop();
-    assert!(matches!(
-        check_limits(&batch, &DEEP).finding,
-        InspectVerdict::BadCrc
-    ));
+    assert_matches!(check_limits(&batch, &DEEP).finding, InspectVerdict::BadCrc);
 }
 
 #[test]
@@ -263,12 +262,10 @@ fn a_zstd_frame_cannot_evade_a_limit_by_understating_its_size() {
                 ..ContentLimits::NONE
             };
             let finding = check_limits(&batch, &limits).finding;
-            assert!(
-                matches!(
-                    finding,
-                    InspectVerdict::Over(_) | InspectVerdict::Undecodable(_)
-                ),
-                "{declared}: {finding:?}"
+            assert_matches!(
+                finding,
+                InspectVerdict::Over(_) | InspectVerdict::Undecodable(_),
+                "{declared}"
             );
         }
     }

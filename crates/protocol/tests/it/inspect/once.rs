@@ -1,5 +1,7 @@
 //! Tests that a batch is decoded at most once, and that the choice of decoder does not change its verdict.
 
+use std::assert_matches;
+
 use lz4_flex::frame::{BlockSize, FrameInfo};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::DecodeError;
@@ -201,10 +203,7 @@ fn a_broken_batch_that_cannot_exceed_a_limit_is_left_to_the_broker() {
             (InspectVerdict::Within, Proof::UpperBound)
         );
         let found = check_limits(&batch, &limited_to(content.len() as u64 - 1));
-        assert!(
-            matches!(found.finding, InspectVerdict::Undecodable(_)),
-            "{found:?}"
-        );
+        assert_matches!(found.finding, InspectVerdict::Undecodable(_), "{found:?}");
     }
 }
 
@@ -220,7 +219,7 @@ fn checking_all_gates_names_the_same_first_violation_as_a_verdict() {
                 ..README_LIMITS
             };
             let verdict = check_limits(&batch, &limits).finding;
-            assert!(matches!(verdict, InspectVerdict::Over(over) if over.gate == gate));
+            assert_matches!(verdict, InspectVerdict::Over(over) if over.gate == gate);
             let all = inspect_with(&batch, &limits, InspectOptions::VERDICT.with_all_gates());
             assert_eq!(all.finding, verdict, "{codec} {gate}");
         }

@@ -1,5 +1,6 @@
 //! Property tests of record parsing and inspection on arbitrary content and bytes.
 
+use std::assert_matches;
 use std::ops::ControlFlow;
 
 use proptest::prelude::*;
@@ -233,9 +234,6 @@ fn a_wrong_record_length_is_tolerated_only_in_a_compressed_batch() {
             ..ContentLimits::NONE
         };
         let plain = check_limits(&batch_of(Codec::None, &bytes, 1), &limits);
-        assert!(
-            matches!(plain.finding, InspectVerdict::Undecodable(_)),
-            "{plain:?}"
-        );
+        assert_matches!(plain.finding, InspectVerdict::Undecodable(_), "{plain:?}");
     }
 }
