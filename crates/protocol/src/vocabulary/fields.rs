@@ -38,6 +38,27 @@ labelled! {
 const LOG_KEYS: [&str; 5] = ["action", "error_code", "record_key", "details", "client_id"];
 
 impl Field {
+    /// Returns whether this field is read as a name, a label or a list. Every other field is read as a number.
+    const fn is_read_as_text(self) -> bool {
+        matches!(
+            self,
+            Self::Gate
+                | Self::Source
+                | Self::Codec
+                | Self::Allow
+                | Self::Topic
+                | Self::Member
+                | Self::SideTopic
+                | Self::Rule
+                | Self::MemberRule
+                | Self::MemberLimit
+                | Self::Library
+                | Self::AlsoGates
+                | Self::Notes
+                | Self::Reason
+        )
+    }
+
     /// Returns this field's value at the start of `text`. A name must be all of a text that `is_whole`.
     fn value_in(self, text: &str, is_whole: bool) -> Option<&str> {
         let label = |labels: &mut dyn Iterator<Item = &'static str>| {
@@ -51,13 +72,8 @@ impl Field {
             Self::Source => label(&mut LimitSource::ALL.iter().map(|it| it.label())),
             Self::Codec | Self::Allow => label(&mut Codec::ALL.iter().map(|it| it.label())),
             Self::Topic | Self::Member | Self::SideTopic => name.filter(|name| is_topic_name(name)),
-            Self::Rule
-            | Self::MemberRule
-            | Self::MemberLimit
-            | Self::Library
-            | Self::AlsoGates
-            | Self::Notes => name,
             Self::Reason => Some(text),
+            _ if self.is_read_as_text() => name,
             _ => text.split(|c: char| !c.is_ascii_digit()).next(),
         };
         value.filter(|value| !matches!(*value, "" | "null"))
@@ -87,10 +103,11 @@ impl Fields {
     /// its whitespace and quotes, because it may have been wrapped or escaped. It may also be cut off anywhere.
     pub fn parse(&mut self, text: &str) {
         let mut push = |field: Option<Field>, value: &str, is_whole| {
-            let value =
-                field.and_then(|it| it.value_in(value.trim_end_matches([',', ']']), is_whole));
-            self.0
-                .extend(field.zip(value.map(|it| Value::Text(it.to_owned()))));
+            if let Some(field) = field
+                && let Some(value) = field.value_in(value.trim_end_matches([',', ']']), is_whole)
+            {
+                self.add_parsed(field, value);
+            }
         };
         let mut field = None;
         let mut start = 0;
@@ -109,6 +126,24 @@ impl Fields {
             text.get(start..).unwrap_or_default(),
             text.ends_with(']'),
         );
+    }
+
+    /// Parses a size or a count that fits into Kafka's length fields. Commas may group its digits.
+    pub fn parse_number(text: &str) -> Option<u64> {
+        let number: i32 = text.replace(',', "").parse().ok()?;
+        u64::try_from(number).ok()
+    }
+
+    /// Appends a field that was read from a message. A number that is negative or too large is kept as text, so the field is
+    /// present but has no [`number`](Self::number).
+    pub fn add_parsed(&mut self, field: Field, text: &str) -> &mut Self {
+        if !field.is_read_as_text()
+            && let Some(number) = Self::parse_number(text)
+        {
+            self.add_number(field, number)
+        } else {
+            self.add(field, text)
+        }
     }
 
     /// Appends a field. The caller quotes a value that may contain spaces.
@@ -153,20 +188,30 @@ impl Fields {
         self.0.dedup_by_key(|(field, _)| *field);
     }
 
-    /// Returns a size or a count.
-    pub fn number(&self, wanted: Field) -> Option<u64> {
-        self.0.iter().find_map(|(field, value)| match value {
-            Value::Number(number) if *field == wanted => Some(*number),
-            Value::Number(_) | Value::Text(_) => None,
-        })
+    /// Returns whether the field is present.
+    pub fn has(&self, field: Field) -> bool {
+        self.first(field).is_some()
     }
 
-    /// Returns the first value of a field that was parsed, or added as text.
-    pub fn text(&self, wanted: Field) -> Option<&str> {
-        self.0.iter().find_map(|(field, value)| match value {
-            Value::Text(text) if *field == wanted => Some(&**text),
-            Value::Number(_) | Value::Text(_) => None,
-        })
+    /// Returns the field's first value, if that is a size or a count.
+    pub fn number(&self, field: Field) -> Option<u64> {
+        match self.first(field)? {
+            Value::Number(number) => Some(*number),
+            Value::Text(_) => None,
+        }
+    }
+
+    /// Returns the field's first value, if that is text.
+    pub fn text(&self, field: Field) -> Option<&str> {
+        match self.first(field)? {
+            Value::Text(text) => Some(text),
+            Value::Number(_) => None,
+        }
+    }
+
+    fn first(&self, wanted: Field) -> Option<&Value> {
+        let (_, value) = self.0.iter().find(|(field, _)| *field == wanted)?;
+        Some(value)
     }
 
     /// Returns the details as `key=value` pairs; `None` if there are none.
@@ -208,6 +253,32 @@ mod tests {
                  record=1 key_bytes=3 large_key_bytes=4 notes=total,plan]"
             );
             assert_eq!(parsed(&text), text);
+        }
+    }
+
+    #[test]
+    fn sizes_are_parsed_as_numbers_and_names_as_text() {
+        let mut fields = Fields::default();
+        fields.parse("size_bytes=7topic=42]");
+        assert_eq!(fields.number(Field::SizeBytes), Some(7));
+        assert_eq!(fields.text(Field::Topic), Some("42"));
+    }
+
+    #[test]
+    fn a_size_outside_kafkas_length_fields_is_present_but_has_no_number() {
+        for (text, number) in [
+            ("-1", None),
+            ("0", Some(0)),
+            ("2147483646", Some(2_147_483_646)),
+            ("2,147,483,647", Some(2_147_483_647)),
+            ("2147483648", None),
+        ] {
+            let mut fields = Fields::default();
+            fields.add_parsed(Field::SizeBytes, text);
+            // Only the first value counts, even if it is out of range.
+            fields.add_parsed(Field::SizeBytes, "5");
+            assert!(fields.has(Field::SizeBytes), "{text}");
+            assert_eq!(fields.number(Field::SizeBytes), number, "{text}");
         }
     }
 

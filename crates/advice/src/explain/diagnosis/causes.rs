@@ -363,7 +363,7 @@ impl Error<'_> {
         if !is_frame {
             return None;
         }
-        let size: i32 = self.found.text(Field::SizeBytes)?.parse().ok()?;
+        let size = self.found.frame_length?;
         let first = size.to_be_bytes();
         let is_text = first
             .iter()

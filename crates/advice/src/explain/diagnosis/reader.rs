@@ -62,6 +62,8 @@ pub(super) struct Found {
     pub libraries: Vec<Library>,
     /// The size setting that an unknown sentence names.
     pub setting: Option<String>,
+    /// The sentence's size as a frame's signed length field. It may be negative if the peer speaks another protocol.
+    pub frame_length: Option<i32>,
     fields: Fields,
     facts: HashMap<Fact, String>,
 }
@@ -143,11 +145,11 @@ impl Found {
     }
 
     pub(super) fn has(&self, field: Field) -> bool {
-        self.text(field).is_some()
+        self.fields.has(field)
     }
 
     pub(super) fn number(&self, field: Field) -> Option<u64> {
-        number(self.text(field)?)
+        self.fields.number(field)
     }
 
     pub(super) fn fact(&self, fact: Fact) -> Option<&str> {
@@ -159,7 +161,7 @@ impl Found {
     }
 
     pub(super) fn fact_bytes(&self, fact: Fact) -> Option<u64> {
-        number(self.fact(fact)?)
+        Fields::parse_number(self.fact(fact)?)
     }
 
     /// Returns the size or the lower bound that the message states.
@@ -296,17 +298,15 @@ impl Found {
             };
             let value = String::from_utf8_lossy(value.as_bytes());
             if let Some(field) = Field::from_label(name) {
-                self.fields.add(field, value);
+                if field == Field::SizeBytes && !self.has(field) {
+                    self.frame_length = value.parse().ok();
+                }
+                self.fields.add_parsed(field, &value);
             } else if let Some(fact) = Fact::from_label(name) {
                 self.facts.entry(fact).or_insert(value.into_owned());
             }
         }
     }
-}
-
-/// Parses a number that fits into Kafka's length fields.
-fn number(text: &str) -> Option<u64> {
-    u64::try_from(text.replace(',', "").parse::<i32>().ok()?).ok()
 }
 
 /// Finds the most specific kind of error in a text, and its largest occurrence. One about `topic` is preferred.
