@@ -3,7 +3,7 @@
 //! An entry is checked against its rule's `topic_config`, against the families that it would affect, and against the
 //! retention of its topic's objects (`retention`). `state` derives the configs before and after it.
 //!
-//! Invariant: the proxy and `explain --set` both call [`Review::find`], and neither has a copy of it.
+//! Invariant: the proxy and `explain --set` both call [`Review::find`]. Neither duplicates its logic.
 
 mod retention;
 mod state;
@@ -27,9 +27,10 @@ use crate::violation::Enforcement;
 /// The part of a request that concerns one topic or broker.
 #[derive(Debug)]
 pub struct Entry {
-    /// The change of the configs that a rule may govern.
+    /// The changes to the configs that a rule may govern.
     pub change: ConfigChange,
-    /// The change without `internal.segment.bytes`, which hides `segment.bytes` only until it is deleted.
+    /// The same change without `internal.segment.bytes`. That config overrides `segment.bytes`, which takes effect once
+    /// the override is deleted.
     pub underneath: Option<ConfigChange>,
     /// The operations on the retention settings.
     pub retention_ops: Vec<(RetentionKey, ConfigOp)>,
@@ -84,7 +85,7 @@ pub struct Review<'a> {
 /// The objections, by entry index.
 pub type Objections = HashMap<usize, Objection>;
 
-/// Records an objection to an entry. The first one counts, except that a rejection replaces an observation.
+/// Records an objection to an entry. The first one is kept, except that a rejection replaces an observation.
 fn add_objection(objections: &mut Objections, index: usize, objection: Objection) {
     match objections.entry(index) {
         hash_map::Entry::Occupied(mut known) if objection.rejects() && !known.get().rejects() => {
@@ -125,7 +126,8 @@ impl<'a> Review<'a> {
                 && (change.kind != ConfigRequestKind::Change || !change.ops.is_empty());
             may_open
                 || self.rules(change).into_iter().any(|(_, governed)| {
-                    // A breach is refused only if the value changes, and a topic that exists gets TOPIC_ALREADY_EXISTS instead.
+                    // A breach also needs a lookup: it is refused only if the value changes, and creating an existing
+                    // topic fails with TOPIC_ALREADY_EXISTS instead.
                     topic_config::needs_cluster_configs(change, governed)
                         || !topic_config::breaches(change, governed, None).is_empty()
                 })
@@ -252,7 +254,7 @@ impl<'a> Review<'a> {
         true
     }
 
-    /// Returns whether the entry sets the retention of a topic whose tickets restrict it.
+    /// Returns whether the entry sets the retention of a topic in which tickets restrict the retention.
     fn governs_retention(&self, entry: &Entry) -> bool {
         entry.sets_retention() && governs_retention(self.related, &entry.change.name)
     }

@@ -1,4 +1,4 @@
-//! What a survey has read from a cluster: its topics, its brokers, and what could not be read.
+//! The results of a cluster survey: the topics, the brokers, and the information that could not be read.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use crate::settings::{
     Cleanup, MaxRecordAge, Retention, Setting, SettingSource, SettingsLookup, TopicSettings,
 };
 
-/// A topic and its settings. Each accessor returns `None` if the settings were not read, or the broker lacks that one.
+/// A topic and its settings. Each accessor returns `None` if the settings were not read, or if the broker does not
+/// report that setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicFacts {
     /// The topic's name.
@@ -34,7 +35,7 @@ impl TopicFacts {
         }
     }
 
-    /// Changes this copy of the settings, to predict the effect. Settings that were not read start out empty.
+    /// Returns a mutable copy of the settings, for predicting the effect of a change. Settings that were not read start out empty.
     pub fn edit(&mut self) -> &mut TopicSettings {
         match self.settings {
             SettingsLookup::Known(ref mut it) | SettingsLookup::Denied(Some(ref mut it)) => {
@@ -47,7 +48,8 @@ impl TopicFacts {
         }
     }
 
-    /// Gives this copy an override of `segment.bytes`, `max.decompressed.message.bytes` or else `max.message.bytes`.
+    /// Overrides a size limit in this copy. Any key except `segment.bytes` and `max.decompressed.message.bytes` sets
+    /// `max.message.bytes`.
     pub fn set_limit(&mut self, key: &str, bytes: u64) {
         let settings = self.edit();
         let setting = match key {
@@ -101,7 +103,7 @@ impl TopicFacts {
         self.settings.retention()?.uses_append_time.as_ref()
     }
 
-    /// Returns the age from which the broker may delete a record.
+    /// Returns the age after which the broker may delete a record.
     pub fn time_limit(&self) -> Option<MaxRecordAge> {
         self.settings.retention()?.time_limit()
     }
@@ -213,15 +215,16 @@ pub struct ClusterFacts {
     pub absent: Vec<String>,
     /// The requested topics that sizegate is not authorised to see.
     pub hidden: Vec<String>,
-    /// The absent topics whose configs sizegate could not read, if that was asked.
+    /// The absent topics whose configs sizegate would be unable to read once they exist. Empty unless this was checked.
     pub unreadable: Vec<String>,
     /// The information that could not be read.
     pub unseen: Vec<UnreadFact>,
-    /// The information that the service does not offer, and ACLs that could not be listed. Unlike `unseen`, it fails no command.
+    /// The information that the service does not offer, and ACLs that could not be listed. Unlike `unseen`, these never
+    /// make a command fail.
     pub omitted: Vec<String>,
     /// The brokers that did not answer, each with the address that it advertises.
     pub unreachable: Vec<(i32, HostPort)>,
-    /// The hidden topics among those whose names the configuration implies. Unlike `hidden`, they change only the wording of
+    /// The hidden topics whose names are only implied by the configuration. Unlike `hidden`, they change only the wording of
     /// a finding.
     pub hidden_relatives: Vec<String>,
     /// The replication of the side topics and their origins.
@@ -232,7 +235,7 @@ pub struct ClusterFacts {
     pub host_acls: Vec<HostAcl>,
     /// The error with which every broker rejects the TLS settings used for client connections.
     pub client_connection_error: Option<String>,
-    /// Whether the clients' listener requires SASL, if it was asked and has answered.
+    /// Whether the clients' listener requires SASL; `None` if it was not probed or did not answer.
     pub requires_sasl: Option<bool>,
     /// The side topics to which sizegate may not write.
     pub unwritable: Vec<String>,
@@ -248,7 +251,7 @@ impl ClusterFacts {
             .any(|other| other == name)
     }
 
-    /// Returns the retention settings that a topic inherits. If the brokers differ, the longest ones count.
+    /// Returns the retention settings that a topic inherits. If the brokers differ, the longest values are used.
     pub(crate) fn default_retention(&self) -> Retention {
         let all = || {
             self.brokers

@@ -1,4 +1,4 @@
-//! The one model of a topic's settings, which the proxy's cache, the commands and the `config` gate share.
+//! The model of a topic's settings, shared by the proxy's cache, the commands and the `config` gate.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -42,7 +42,7 @@ impl TopicSettings {
         )
     }
 
-    /// Returns the size configs that a topic without overrides has at the broker that gave this answer.
+    /// Returns the size configs that a topic without overrides would inherit from the broker that reported these settings.
     #[must_use]
     pub fn defaults(&self) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl TopicSettings {
         }
     }
 
-    /// Returns the settings at a broker that has these [`defaults`](Self::defaults).
+    /// Returns these settings with each inherited size config replaced by a broker's [`defaults`](Self::defaults).
     #[must_use]
     pub fn over(&self, defaults: Self) -> Self {
         let own = self.clone();

@@ -11,11 +11,12 @@ use sizegate_protocol::vocabulary::{Codec, Limit, Size};
 /// A topic or family member that keeps records for longer than the store keeps objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outliving {
-    /// Its name.
+    /// The topic's name.
     pub topic: Arc<str>,
-    /// The largest record whose dead letter it stores unchanged; `None` if it would hold the tickets themselves.
+    /// The size of the largest record whose dead letter fits the topic without offloading; `None` if the topic would
+    /// receive the tickets themselves.
     pub room_bytes: Option<u64>,
-    /// Whether it is compacted or has no time limit, so that no retention of the objects is enough.
+    /// Whether the topic is compacted or has no time limit, so that no object retention is long enough.
     pub is_forever: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Remembers the batches that failed because a part on which offloading or diverting depends did.
+//! Records the batches that could not be offloaded or diverted because a [`Dependency`] failed.
 //!
 //! Invariant: there are at most [`MAX_ENTRIES`] entries, with texts of bounded length. The oldest is evicted first.
 
@@ -15,13 +15,13 @@ use crate::refusal_entry::MAX_FIELD_BYTES;
 const MAX_ENTRIES: usize = 100;
 const MAX_CAUSE_BYTES: usize = 512;
 
-/// The way in which a [`Dependency`] has failed. It decides the next step, and when the failure
-/// ends.
+/// The way in which a [`Dependency`] has failed. It determines the advice, and when the failure
+/// counts as resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
-    /// A store has not taken an object.
+    /// An object could not be written to this store.
     Store(StoreKind),
-    /// This side topic has not taken a copy.
+    /// A copy could not be written to this side topic.
     SideTopic(Arc<str>, SideTopicFault),
     /// The control plane has not read the settings of this topic.
     SettingsUnread(Arc<str>),
@@ -29,21 +29,21 @@ pub enum Fault {
     NoMemory,
 }
 
-/// The reason why a side topic has not taken a copy.
+/// The reason why a copy could not be written to a side topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SideTopicFault {
-    /// It does not exist.
+    /// The side topic does not exist.
     Missing,
-    /// It is compacted.
+    /// The side topic is compacted.
     Compacted,
-    /// sizegate has no login with the permission, or the broker has refused the write.
+    /// sizegate has no login with permission to write, or the broker has refused the write.
     Refused,
     /// The write was not acknowledged in time.
     Unavailable,
 }
 
 impl Fault {
-    /// Returns the part that has failed.
+    /// Returns the dependency that failed.
     pub fn dependency(&self) -> Dependency {
         match self {
             Self::Store(store) => Dependency::Store(*store),
@@ -69,7 +69,7 @@ pub struct FailedBatch<'a> {
     pub software: &'a str,
 }
 
-/// The batches of one topic and client that one part has failed.
+/// The batches of one topic and client that failed because of the same dependency.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailedWrite {
     /// The last fault.
@@ -86,7 +86,7 @@ pub struct FailedWrite {
     pub batches: u64,
     /// The time of the last failure.
     pub last_at: SystemTime,
-    /// Whether the part has taken a write since.
+    /// Whether a write to the dependency has succeeded since the last failure.
     pub has_succeeded: bool,
 }
 
@@ -123,7 +123,7 @@ impl FailedWrites {
         });
     }
 
-    /// Notes that a store or a side topic has taken a write.
+    /// Records a successful write to a store or a side topic.
     pub fn succeeded(&self, dependency: &Dependency) {
         for entry in self.0.lock().iter_mut() {
             entry.has_succeeded = entry.has_succeeded || entry.fault.dependency() == *dependency;
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_success_ends_only_its_own_parts_failures_and_keeps_their_counts() {
+    fn a_success_resolves_only_the_failures_of_its_dependency_and_keeps_their_counts() {
         let writes = FailedWrites::default();
         let main = Fault::Store(StoreKind::Age);
         let reference = Fault::Store(StoreKind::Reference);

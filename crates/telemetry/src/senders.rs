@@ -59,12 +59,13 @@ impl Sender {
     }
 }
 
-/// The senders of one topic, largest first, and newest first among those of one size.
+/// The senders of one topic, largest first. Senders of equal size are ordered newest first.
 #[derive(Debug, Default)]
 pub(crate) struct Senders(Mutex<Vec<Sender>>);
 
 impl Senders {
-    /// Lists a sender. If the list is full, an application loses a second place before any loses its only one. Takes a lock.
+    /// Adds a sender. If the list is full, it evicts the smallest entry whose application also has a larger one, or else
+    /// the smallest entry. Takes a lock.
     pub(crate) fn add(&self, mut sender: Sender) {
         let names = [&mut sender.client_id, &mut sender.software];
         for name in names.into_iter().chain(&mut sender.principal) {
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_that_are_equal_before_the_first_suffix_with_a_digit_give_way_only_in_a_full_list() {
+    fn a_second_instance_of_an_application_is_evicted_only_from_a_full_list() {
         for (first, second, is_shared) in [
             ("checkout-7d9f-x2kqp", "checkout-55c1-bqzzt", true),
             ("checkout", "checkout-1", true),

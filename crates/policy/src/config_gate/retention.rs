@@ -1,9 +1,9 @@
 //! Evaluates the `config` gate for topics that hold tickets: refuses a change that would retain tickets longer than
-//! their objects, or that would compact a fallback topic. Objects with `lifetime: reference` allow any retention, and
-//! a fallback topic may have any.
+//! their objects, or that would compact a fallback topic. Any retention is allowed for a fallback topic, and
+//! for a topic whose objects have `lifetime: reference`.
 //!
-//! Invariant: a change that keeps or shortens the retention is never refused, unless its result is unknown. `placement` keeps
-//! tickets that expire out of a topic that already has a long retention.
+//! Invariant: a change that keeps or shortens the retention is never refused, unless its result is unknown. If a topic
+//! already has a long retention, `placement` keeps expiring tickets out of it.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ labelled! {
     RetentionKey {
         /// The retention time; −1 means forever.
         RetentionMs = "retention.ms",
-        /// The time for which a segment is written to.
+        /// The time after which the broker starts a new segment.
         SegmentMs = "segment.ms",
         /// The policy for old records.
         CleanupPolicy = "cleanup.policy",
@@ -146,7 +146,7 @@ impl RetentionChange<'_> {
             None => {
                 cluster.is_some_and(|it| it.may_read_once_created(&change.name))
                     || change.kind == ConfigRequestKind::Create
-                        && uses_reference_store_unread(policy, &change.name)
+                        && uses_reference_store_if_denied(policy, &change.name)
             }
             Some(topic) => is_already_protected(policy, topic),
         };
@@ -171,7 +171,7 @@ impl RetentionChange<'_> {
                 &unknown,
             );
         }
-        // No value is longer than an unlimited retention.
+        // If the retention is already unlimited, an unknown inherited value cannot extend it.
         let is_bounded = before.is_none_or(|before| before.min_age().is_some());
         let mut deletions = ops
             .iter()
@@ -211,7 +211,7 @@ impl RetentionChange<'_> {
                 && is_override(**key) == Some(true)
                 && self.ops.iter().all(|(named, _)| named != *key)
         });
-        // A new topic has no override to delete. Any other may have one, unless its settings say no.
+        // A new topic has no override to delete. An existing topic may have one, unless its settings show none.
         let is_new = self.change.kind == ConfigRequestKind::Create;
         let named = self.ops.iter().filter(|(key, op)| {
             *op != ConfigOp::Delete || (!is_new && is_override(*key) != Some(false))
@@ -222,12 +222,13 @@ impl RetentionChange<'_> {
 }
 
 /// Returns whether a topic's values go to the reference store if its settings cannot be read.
-fn uses_reference_store_unread(policy: &Policy, topic: &str) -> bool {
+fn uses_reference_store_if_denied(policy: &Policy, topic: &str) -> bool {
     let placement = policy.placement(topic, |_| SettingsLookup::Denied(None));
     placement == Some(Placement::Store(StoreKind::Reference))
 }
 
-/// Returns whether a topic already outlives the objects, so that none of its own values goes to an object that expires.
+/// Returns whether a topic already keeps records for longer than the store keeps objects, so that none of its own values
+/// is offloaded to an object that expires.
 fn is_already_protected(policy: &Policy, topic: &TopicFacts) -> bool {
     let name = &*topic.name;
     let settings = &topic.settings;
@@ -265,8 +266,8 @@ fn fallback_rule<'a>(policy: &'a Policy, topic: &str) -> Option<&'a Rule> {
     policy.holds_tickets(topic).map(|(rule, _)| rule)
 }
 
-/// Builds the refusal for a change that keeps tickets too long, on behalf of the offloading rule. It says that the
-/// `inherited` times, which `need` lacks, must be added to the advised retention.
+/// Builds the refusal for a change that keeps tickets too long, on behalf of the offloading rule. `inherited` lists
+/// the times whose values are unknown. `need` omits them, so the message says to add them to the advised retention.
 fn shortfall_refusal(
     id: String,
     enforcement: Enforcement,
@@ -330,7 +331,7 @@ fn days(time: Duration) -> String {
     format!("{}d", time.as_secs().div_ceil(86_400))
 }
 
-/// Adds the tail, which names one operation and has `fields` before the rule's name.
+/// Completes a refusal by adding its tail, which lists one operation, then `fields`, then the rule's name.
 fn finish(
     id: String,
     change: &ConfigChange,

@@ -11,7 +11,7 @@ use crate::topic_config::{
     KnownValue, ValueAfterChange, breaches, value_after_change,
 };
 
-/// Returns the configs of a topic that a request could not set to their current values.
+/// Returns the breaches in a topic's current configs: the values that would be refused if a request set them.
 pub fn breaches_in_force(topic: &TopicFacts, governed: &TopicConfig) -> Vec<Breach> {
     let known = known_topic(topic, Default::default());
     let current_value = |&key: &GovernedKey| {
@@ -177,13 +177,13 @@ fn known_broker(name: &str, brokers: &[BrokerFacts]) -> KnownConfigs {
         level: SettingSource,
         value: fn(T) -> ConfigValue,
     ) -> KnownValue {
-        let mut held = KnownValue::default();
+        let mut known = KnownValue::default();
         for setting in settings {
-            held.is_override |= setting.synonyms().any(|step| step.source == level);
+            known.is_override |= setting.synonyms().any(|step| step.source == level);
             let below = setting.synonyms().find(|step| step.source != level);
-            held.inherited.extend(below.map(|step| value(step.value)));
+            known.inherited.extend(below.map(|step| value(step.value)));
         }
-        held
+        known
     }
     let level = if name.is_empty() {
         SettingSource::Cluster

@@ -5,8 +5,8 @@
 //! older ones, and refusing their dead letters would only block a consumer. Inherited limits therefore lower nothing either.
 //!
 //! Invariant: only configured members of enforcing families change another topic's limit. A
-//! member's limit that the headroom uses up changes nothing, because the main topic would refuse
-//! every record.
+//! member's limit that does not exceed the headroom is ignored, because the main topic would
+//! otherwise refuse every record.
 
 use std::sync::Arc;
 

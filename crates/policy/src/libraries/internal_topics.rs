@@ -81,7 +81,7 @@ pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTop
 }
 
 /// Recognises names such as `connect-configs`, `my-connect-offsets`, `connect-cluster-status` and `connect_statuses`:
-/// the last part names the content, and an earlier part the program.
+/// the last part names the content, and an earlier part is `program`.
 fn is_worker_topic(name: &str, program: &str) -> bool {
     let parts: Vec<&str> = name.split(['-', '_', '.']).collect();
     let Some((last, before)) = parts.split_last() else {

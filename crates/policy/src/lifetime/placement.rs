@@ -1,8 +1,8 @@
 //! Decides whether a topic's values may be offloaded to objects that expire. The reference has the table, under "Topics that
 //! outlive their objects".
 //!
-//! Invariant: the proxy, observe mode, `scan`, `explain`, the `config` gate, the findings and the margin's metric all call
-//! [`Policy::placement_under`], and none has a copy of it.
+//! Invariant: the proxy, observe mode, `scan`, `explain`, the `config` gate, the findings and the retention margin metric
+//! all call [`Policy::placement_under`]. None duplicates its logic.
 
 use std::sync::Arc;
 
@@ -20,12 +20,14 @@ use crate::violation::Outliving;
 pub enum Placement {
     /// A store that keeps each object for as long as its ticket, as far as the topics' settings can be known.
     Store(StoreKind),
-    /// By age from a batch whose records all have room. For any other batch, the rule acts like `reject`.
+    /// The store that expires by age, but only if no record of the batch exceeds [`Outliving::room_bytes`]. For any other
+    /// batch, or if there is no room, the rule acts like `reject`.
     Limited(Outliving),
-    /// The topic is a member, and this topic would outlive its objects. A refused dead letter blocks its consumer or is dropped,
-    /// so a batch that could be offloaded is forwarded unchanged if the broker accepts it, and is offloaded by age otherwise.
+    /// The store that expires by age, but only if the broker would not accept the batch unchanged. This applies to a family
+    /// member whose tickets would outlive their objects in the named topic. Refusing is worse, because a refused dead
+    /// letter blocks its consumer or is dropped.
     LastResort(Arc<str>),
-    /// None yet, because this topic's settings are unread. The producer gets a retriable error.
+    /// Undecided, because the named topic's settings have not been read yet. The producer gets a retriable error.
     Postponed(Arc<str>),
 }
 
@@ -114,7 +116,7 @@ impl Policy {
     /// Returns whether a retriable error does less harm than a rewrite without the settings. With `acks=0`, the batch would be
     /// lost, and a dead letter would block its consumer or be dropped.
     pub fn can_wait_for_settings(&self, topic: &str, client_waits: bool) -> bool {
-        // A replica whose login fails knows few topics, and so few families. The name must then be enough.
+        // A replica whose login fails knows few topics and families, so a member must be recognised by name alone.
         let may_be_member = is_named_like_member(topic)
             || self.families().of_member(topic).next().is_some()
             || !self.declared_mains(topic).is_empty();
@@ -164,7 +166,7 @@ impl Policy {
                     });
                 }
             }
-            // A member that is not listed may be hidden. Without a reference store, that changes nothing.
+            // An unlisted member may exist but be hidden. That matters only if there is a reference store.
             let family = self.families().of_main(topic);
             let unlisted = family.iter().flat_map(|family| &family.absent);
             let unlisted =
@@ -185,7 +187,7 @@ impl Holders {
     }
 }
 
-/// Returns the largest record whose dead letter a member stores, however badly it compresses.
+/// Returns the size of the largest record whose dead letter fits a member even if it does not compress.
 fn room_bytes(member: &MemberBound, settings: &SettingsLookup) -> u64 {
     let limit_bytes = settings.last_read().and_then(|it| {
         let (batch_bytes, _) = it.batch_limit()?;

@@ -315,7 +315,7 @@ fn cannot_offload(max_bytes: u64) -> String {
     )
 }
 
-/// Says why nothing is offloaded because of `outliving`, and names the cures.
+/// Explains that the topic named `outliving` prevents offloading, and what to change.
 pub fn not_offloaded(outliving: &str, why: &Outliving) -> String {
     match why.room_bytes {
         None if why.is_forever => format!(

@@ -82,7 +82,7 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
     let is_exempt = refusal.notes.contains(&RefusalNote::Exempt);
     if !is_exempt && let Some(own) = refusal.remedy {
         message.push(Role::OwnRemedy, own);
-        // The rule's remedy was written for the producers of the main topic.
+        // The rule's remedy is meant for the main topic's producers, so also refer to `explain`.
         if refusal.violation.limit.is_shared_with_main {
             message.push(Role::Pointer, format!("{TO_ALLOW} {RUN_EXPLAIN}"));
         }

@@ -10,8 +10,8 @@ use super::{Retention, TopicSettings};
 pub enum SettingsLookup {
     /// A broker has listed the settings.
     Known(Arc<TopicSettings>),
-    /// Asking again will not help: the error is not retriable, the topic is hidden, or no login is configured. The settings
-    /// are those of an earlier answer.
+    /// Retrying will not help: the error is not retriable, the topic is hidden, or no login is configured. It holds
+    /// the settings from an earlier answer, if there was one.
     Denied(Option<Arc<TopicSettings>>),
     /// No broker has listed or denied the settings yet.
     Unread,
@@ -49,12 +49,12 @@ impl SettingsLookup {
         self.compacts() == Some(true)
     }
 
-    /// Returns whether the topic is known to keep a record for longer than an object that is kept for `kept`.
+    /// Returns whether the topic's records are known to outlive objects whose retention is `kept`.
     pub(crate) fn outlives(&self, kept: Duration) -> bool {
         self.retention().is_some_and(|it| it.outlives(kept))
     }
 
-    /// Returns whether it is ruled out that the topic outlives such an object.
+    /// Returns whether the topic's records are known not to outlive objects whose retention is `kept`.
     pub(crate) fn is_covered_by(&self, kept: Duration) -> bool {
         match self {
             Self::Known(it) => it.retention.time_limit().is_some() && !it.retention.outlives(kept),

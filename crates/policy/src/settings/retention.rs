@@ -55,7 +55,7 @@ impl Retention {
         Some(self.cleanup.as_ref()?.value().compacts)
     }
 
-    /// Returns the age from which the broker may delete a record; `None` if unknown.
+    /// Returns the age after which the broker may delete a record; `None` if unknown.
     pub fn time_limit(&self) -> Option<MaxRecordAge> {
         let deletes = self.cleanup.as_ref()?.value().deletes;
         Some(match u64::try_from(self.retention_ms.as_ref()?.value()) {
@@ -84,7 +84,7 @@ impl Retention {
         Some(RetentionRequirement::new(max_age, lag, objects))
     }
 
-    /// Returns the time for which records can certainly remain, in which an unknown time counts as zero; `None` means forever.
+    /// Returns a lower bound on how long a record can remain, or `None` for forever. An unknown setting counts as zero.
     pub(crate) fn min_age(&self) -> Option<Duration> {
         let cleanup = self.cleanup.as_ref().map(Setting::value);
         if cleanup.is_some_and(|it| !it.deletes || it.compacts) {
@@ -99,13 +99,13 @@ impl Retention {
         ))
     }
 
-    /// Returns the retention that objects certainly need, if it exceeds `kept`.
+    /// Returns a lower bound on the retention that objects need, if even that exceeds `kept`.
     pub(crate) fn shortfall(&self, kept: Duration) -> Option<RetentionRequirement> {
         let need = RetentionRequirement::new(self.min_age(), Duration::ZERO, kept);
         (need.cover() == RetentionCoverage::Short).then_some(need)
     }
 
-    /// Returns whether the topic is known to keep a record for longer than an object that is kept for `kept`.
+    /// Returns whether the topic's records are known to outlive objects whose retention is `kept`.
     pub fn outlives(&self, kept: Duration) -> bool {
         *self != Self::default() && self.shortfall(kept).is_some()
     }

@@ -131,7 +131,7 @@ impl KnownConfigs {
     /// Returns whether `value` is the override in force.
     pub(super) fn has_override(&self, key: GovernedKey, value: &ConfigValue) -> bool {
         self.of(key)
-            .is_some_and(|held| held.is_override && held.now.as_ref() == Some(value))
+            .is_some_and(|known| known.is_override && known.now.as_ref() == Some(value))
     }
 }
 
@@ -152,15 +152,15 @@ pub(crate) fn value_after_change(
     key: GovernedKey,
     known: Option<&KnownConfigs>,
 ) -> ValueAfterChange {
-    let held = known.and_then(|known| known.of(key));
+    let before = known.and_then(|known| known.of(key));
     let inherited =
-        || ValueAfterChange::Inherited(held.map_or_default(|held| held.inherited.clone()));
+        || ValueAfterChange::Inherited(before.map_or_default(|before| before.inherited.clone()));
     let last = change.ops.iter().rev().find(|(of, _)| *of == key);
     match (last, change.kind) {
         (Some((_, ConfigOp::Set(text))), _) => ValueAfterChange::Set(ConfigValue::read(key, text)),
         (Some((_, ConfigOp::Delete)), _) | (None, ConfigRequestKind::Create) => inherited(),
         // An unknown value may be an override.
-        (None, ConfigRequestKind::Replace) if held.is_none_or(|held| held.is_override) => {
+        (None, ConfigRequestKind::Replace) if before.is_none_or(|before| before.is_override) => {
             inherited()
         }
         (None, ConfigRequestKind::Replace | ConfigRequestKind::Change) => ValueAfterChange::Kept,

@@ -52,16 +52,16 @@ fn faults(change: &ConfigChange, known: Option<&KnownConfigs>) -> Vec<(GovernedK
 }
 
 fn defaults(max: u64, segment: u64, word: &str) -> KnownConfigs {
-    let held = |value: ConfigValue| KnownValue {
+    let inheriting = |value: ConfigValue| KnownValue {
         now: None,
         is_override: false,
         inherited: vec![value],
     };
     KnownConfigs {
         by_key: [
-            held(ConfigValue::Bytes(max)),
-            held(ConfigValue::Bytes(segment)),
-            held(ConfigValue::Word(word.to_owned())),
+            inheriting(ConfigValue::Bytes(max)),
+            inheriting(ConfigValue::Bytes(segment)),
+            inheriting(ConfigValue::Word(word.to_owned())),
         ],
     }
 }

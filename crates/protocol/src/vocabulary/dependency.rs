@@ -1,11 +1,11 @@
-//! The parts on which offloading and diverting depend.
+//! The dependencies of offloading and diverting.
 
 use std::sync::Arc;
 
 use super::StoreKind;
 
-/// A part without which sizegate cannot move a large record. Each one fails and recovers on its
-/// own.
+/// A resource that sizegate needs to offload or divert a record. Each one fails and recovers
+/// independently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Dependency {
     /// One of the claim check's stores.

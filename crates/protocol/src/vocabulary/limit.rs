@@ -38,8 +38,8 @@ pub struct Limit {
     /// The adjustment by `families.headroom`. For [`LimitSource::Family`], it was subtracted from the member's limit.
     /// Otherwise it was added, because the topic takes the limit from its main topic.
     pub headroom_bytes: u64,
-    /// Whether the topic is named like a member, and only shares this setting with possible main
-    /// topics. Raising the setting would loosen those too.
+    /// Whether the topic is only named like a member, and this limit comes from a setting that it shares with
+    /// its possible main topics. Raising the setting would raise their limits too.
     pub is_shared_with_main: bool,
     /// For [`LimitSource::Family`], the origin of the member's limit, unless that is the broker's limit for the member.
     pub member_limit: Option<MemberLimit>,
@@ -55,10 +55,10 @@ impl Limit {
     }
 }
 
-/// Returns the value with which a rule has no limit of its own at a gate.
+/// Returns the config value that removes a rule's own limit at a gate.
 pub const fn no_limit(gate: Gate) -> &'static str {
     match gate {
-        // `none` would also leave the topic's own limit to the broker.
+        // `none` would also stop sizegate from enforcing the topic's limit at the broker.
         Gate::Batch => "inherit",
         _ => "none",
     }

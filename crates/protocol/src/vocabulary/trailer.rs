@@ -2,8 +2,8 @@
 //!
 //! These names are a stored format. A new version adds its header at the front, because earlier releases read from the end.
 
-/// An id of the client's connection and the number of errors that it has received for the partition, joined by a slash. Added in
-/// version 5.
+/// Two values joined by a slash: an id of the client's connection, and the number of errors that this connection has
+/// received for the partition. Added in version 5.
 pub const ATTEMPT: &str = "sizegate.attempt";
 /// The producer id, the epoch and the record's sequence number, joined by slashes, or nothing. Added in version 4.
 pub const SEQUENCE: &str = "sizegate.sequence";

@@ -84,7 +84,8 @@ impl OffloadLog {
         }
     }
 
-    /// Warns once that values go to the reference store only because this topic's retention may not be read.
+    /// Warns once that values go to the reference store only because sizegate is not allowed to read this
+    /// topic's retention.
     pub fn log_denied_settings(&self, topic: &str) {
         let was_logged = self.has_logged_denial.swap(true, Ordering::Relaxed);
         if !was_logged {

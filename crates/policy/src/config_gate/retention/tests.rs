@@ -25,7 +25,8 @@ fn segment(days: i64) -> Op {
     set(SegmentMs, days * DAY_MS)
 }
 
-/// Returns a cluster whose topics override only `retention.ms`. The broker's default is unknown if `default_days` is.
+/// Returns a cluster whose topics override only `retention.ms`. If `default_days` is `None`, the broker's default
+/// is unknown.
 fn cluster(days: i64, default_days: Option<i64>) -> ClusterFacts {
     let topic = |name: &str| {
         let mut topic = TopicFacts::absent(name.into(), false);
@@ -140,7 +141,7 @@ fn a_long_retention_may_grow_only_if_the_topic_can_receive_no_ticket_that_expire
 }
 
 #[test]
-fn a_removed_override_counts_with_the_brokers_default() {
+fn a_removed_override_is_evaluated_as_the_brokers_default() {
     let deletion = [(RetentionMs, ConfigOp::Delete)];
     for (target, ops) in [
         (CHANGE, &deletion[..]),

@@ -73,7 +73,7 @@ fn only_a_listed_member_limits_its_main_topic() {
 }
 
 #[test]
-fn kafkas_and_sizegates_own_topics_are_no_members_and_get_no_room() {
+fn kafkas_and_sizegates_own_topics_are_not_members_and_get_no_room() {
     let policy = policy(&format!(
         "{LIMIT}{STORE}rules: [{{name: r, topics: [orders], action: divert, divert: {{topic: '{{topic}}-dlq'}}}}]\n\
          families: {{headroom: 1000, members: [{{main: carts, dead_letter: ['__*']}}]}}"
@@ -94,7 +94,7 @@ fn observe_mode_reports_the_limit_that_enforcing_would_have() {
 }
 
 #[test]
-fn a_name_does_not_trade_its_patterns_limit_for_the_top_level_one() {
+fn a_member_like_name_keeps_its_rules_limit_instead_of_the_top_level_one() {
     let policy = policy(&format!(
         "{LIMIT}families: {{headroom: 1000}}\n\
          rules: [{{name: r, topics: ['logs.*'], limits: {{record_bytes: 4000}}}}]"

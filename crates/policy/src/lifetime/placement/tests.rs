@@ -57,7 +57,7 @@ fn policies(family: &str, topics: &[&str]) -> [Policy; 2] {
     })
 }
 
-/// Returns a row of the table. Only the topic `special` has other settings than Kafka's defaults.
+/// Returns a row of the table. Every topic except `special` has Kafka's default settings.
 fn row(family: &str, topic: &str, (special, lookup): (&str, SettingsLookup)) -> [Placement; 2] {
     let settings_of = |name: &str| {
         if name == special {
