@@ -125,9 +125,12 @@ impl ClusterView<'_> {
         issuers: Issuers<'_>,
         topics: &BTreeSet<String>,
     ) -> BTreeSet<String> {
+        if topics.is_empty() {
+            return BTreeSet::new();
+        }
         let mut found = BTreeSet::new();
         let mut unexplained = topics.clone();
-        for issuer in issuers.topics.iter().filter(|_| !topics.is_empty()) {
+        for issuer in issuers.topics {
             let own = &BTreeSet::from([issuer.clone()]);
             let mains = self.mains(Issuers {
                 topics: own,

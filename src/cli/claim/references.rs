@@ -111,9 +111,11 @@ impl References {
                 is_any_complete = false;
             }
         }
-        let doubted = view.issuers_in(issuers, &unread);
-        let complete = owners.difference(&doubted).filter(|_| is_any_complete);
-        read.covered = complete.map(|topic| read.namespace.prefix(topic)).collect();
+        if is_any_complete {
+            let doubted = view.issuers_in(issuers, &unread);
+            let complete = owners.difference(&doubted);
+            read.covered = complete.map(|topic| read.namespace.prefix(topic)).collect();
+        }
         Ok(read)
     }
 

@@ -23,7 +23,8 @@ pub(super) fn plan(
     history: &History,
     is_included: impl Fn(Withheld) -> bool,
 ) -> Vec<Status> {
-    let (mut equals, mut groups) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
+    let mut equals = HashMap::<_, Vec<_>>::new();
+    let mut groups = HashMap::<_, Vec<_>>::new();
     for copy in with_equals(copies, history) {
         equals
             .entry((copy.sent, copy.produced_ms))
@@ -88,7 +89,8 @@ fn is_from_earlier_topic(copy: &DivertedRecord, history: &History) -> bool {
 /// Groups the equal copies that may be attempts to send one record: those with the same timestamp or the same sequence number.
 fn attempts(mut equal: Vec<&DivertedRecord>) -> Vec<Vec<&DivertedRecord>> {
     equal.sort_by_key(|copy| copy.produced_ms);
-    let (mut groups, mut first_ms) = (HashMap::<_, Vec<_>>::new(), HashMap::new());
+    let mut groups = HashMap::<_, Vec<_>>::new();
+    let mut first_ms = HashMap::new();
     for copy in equal {
         // Some clients give each attempt a new timestamp.
         let ms = copy.sequence.map_or(copy.produced_ms, |sequence| {
@@ -111,9 +113,19 @@ fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> 
         )
     });
     let mut sequences = HashSet::new();
-    let (candidates, retries): (Vec<_>, Vec<_>) = group
-        .into_iter()
-        .partition(|copy| copy.sequence.is_none_or(|one| sequences.insert(one)));
+    let mut candidates = Vec::new();
+    let mut retries = Vec::new();
+    for copy in group {
+        let is_first = match copy.sequence {
+            Some(sequence) => sequences.insert(sequence),
+            None => true,
+        };
+        if is_first {
+            candidates.push(copy);
+        } else {
+            retries.push(copy);
+        }
+    }
     // Copies are distinct within one producer epoch, or else within one diversion. Clients renumber their retries in a new epoch.
     let by_sender = largest_group(&candidates, |copy| {
         let producer = copy.sequence.map(|sequence| sequence.producer);

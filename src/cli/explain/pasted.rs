@@ -177,9 +177,12 @@ fn latest_refusal(
 ) -> Result<Latest, Failure> {
     let asked = pasted.map_or(given, |pasted| &pasted.question);
     let topic = &asked.topic;
-    let Some(url) = args.proxy.as_ref().filter(|_| is_topic_name(topic)) else {
+    let Some(url) = &args.proxy else {
         return Ok(Latest::NotAsked);
     };
+    if !is_topic_name(topic) {
+        return Ok(Latest::NotAsked);
+    }
     let list = source::request(
         args,
         url,
@@ -209,10 +212,11 @@ fn latest_refusal(
         let recorded = client_name(&client_id, software.as_deref());
         // The text can name a program, such as a log shipper, that the proxy knows only by its library.
         let is_program = recorded.is_some_and(|name| Library::from_label(name).is_none());
-        let named = asked
-            .client
-            .clone()
-            .filter(|_| given.client.is_some() || !is_program);
+        let named = if given.client.is_some() || !is_program {
+            asked.client.clone()
+        } else {
+            None
+        };
         let question = Question {
             client: named.or(recorded.map(str::to_owned)),
             client_id: Some(client_id.clone()),

@@ -101,7 +101,11 @@ impl ProbeReport {
                 let error = found.error_text();
                 // One example of each kind is enough, without the fields that are meant for programs.
                 let error = error.split(" [gate=").next().unwrap_or_default();
-                if !error.is_empty() && kinds.insert((route, found.summary())) {
+                if error.is_empty() {
+                    continue;
+                }
+                let is_first = kinds.insert((route, found.summary()));
+                if is_first {
                     text += &paragraph("", &format!("{route}: {error}"));
                     text.push('\n');
                 }

@@ -48,9 +48,10 @@ impl<R> Lanes<R> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let bytes = bytes.clamp(MIN_RECORD_BYTES, MAX_QUEUED_BYTES);
         let room = Arc::clone(&self.room).acquire_many_owned(bytes).await;
-        let queued = self.queues.get(&partition).zip(room.ok());
-        let queued = queued.and_then(|(queue, room)| queue.send((record, room)).ok());
-        queued.ok_or_else(|| format!("the writer of partition {partition} has stopped"))
+        let stopped = || format!("the writer of partition {partition} has stopped");
+        let room = room.map_err(|_| stopped())?;
+        let queue = self.queues.get(&partition).ok_or_else(stopped)?;
+        queue.send((record, room)).map_err(|_| stopped())
     }
 }
 
@@ -69,27 +70,24 @@ pub(in crate::cli) async fn write_in_order<R>(
         queues: HashMap::new(),
         room: Arc::new(Semaphore::new(MAX_QUEUED_BYTES as usize)),
     };
-    let writers = try_join_all(
-        partitions
-            .iter()
-            .map(|&partition| {
-                let (queue, mut records) = unbounded_channel();
-                lanes.queues.insert(partition, queue);
-                async move {
-                    while let Some((record, room)) = records.recv().await {
-                        let permit = window.acquire(room.num_permits() as u64).await;
-                        let throttle_time = write(producer, partition, record).await?;
-                        if throttle_time.is_zero() && permit.elapsed() < SLOW_WRITE {
-                            permit.answered();
-                        } else {
-                            permit.throttled(throttle_time.min(MAX_THROTTLE_TIME));
-                        }
-                    }
-                    Ok::<_, String>(())
+    let mut writers = Vec::new();
+    for &partition in partitions {
+        let (queue, mut records) = unbounded_channel();
+        lanes.queues.insert(partition, queue);
+        writers.push(async move {
+            while let Some((record, room)) = records.recv().await {
+                let permit = window.acquire(room.num_permits() as u64).await;
+                let throttle_time = write(producer, partition, record).await?;
+                if throttle_time.is_zero() && permit.elapsed() < SLOW_WRITE {
+                    permit.answered();
+                } else {
+                    permit.throttled(throttle_time.min(MAX_THROTTLE_TIME));
                 }
-            })
-            .collect::<Vec<_>>(),
-    );
+            }
+            Ok::<_, String>(())
+        });
+    }
+    let writers = try_join_all(writers);
     // Dropping the queues ends the writers.
     let feeding = async move { Ok(feed(&lanes).await) };
     tokio::select! {

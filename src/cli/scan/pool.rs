@@ -232,7 +232,8 @@ impl Worker {
             .judge(topic, partition, &batch.bytes, measured)
             .await;
         // The stored ticket passes, but its producer sent the value.
-        if let Some(bytes) = tally.last_offloaded_bytes.filter(|_| tried.over.is_empty())
+        if let Some(bytes) = tally.last_offloaded_bytes
+            && tried.over.is_empty()
             && let policy = self.policy.for_topic(topic)
             && let Some(limit) = policy.offload_maximum.filter(|limit| bytes > limit.value)
         {

@@ -297,9 +297,10 @@ impl MeasuredTopic {
         }
         let mut bounds = self.batch.at_most.iter();
         let largest_batch = bounds.find(|(_, count)| **count >= self.batch.count);
-        let bound = largest_batch
-            .filter(|_| !traffic.is_compressed)
-            .map_or(f64::INFINITY, |(bytes, _)| *bytes as f64);
+        let bound = match largest_batch {
+            Some((bytes, _)) if !traffic.is_compressed => *bytes as f64,
+            _ => f64::INFINITY,
+        };
         self.unmeasured.record = bound;
         self.unmeasured.uncompressed = bound;
     }

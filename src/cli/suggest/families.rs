@@ -123,29 +123,36 @@ pub(super) struct Declared {
     is_assumed: bool,
 }
 
+/// Returns whether a member has room for the dead letters of a main topic whose records have up to `record_bytes`.
+/// Otherwise, declaring the member would lower the main topic's limit.
+pub(super) fn has_room(
+    main: &str,
+    member: &str,
+    record_bytes: u64,
+    limit_of: &dyn Fn(&str) -> Option<u64>,
+) -> bool {
+    let sent_bytes = record_bytes
+        .saturating_add(BATCH_HEADER_BYTES as u64)
+        .min(limit_of(main).unwrap_or(u64::MAX));
+    sent_bytes.saturating_add(HEADROOM_BYTES)
+        <= limit_of(member).unwrap_or(DEFAULT_MAX_MESSAGE_BYTES)
+}
+
 impl Declared {
-    /// Adds a member, unless it would lower the limit of its main topic, whose records have up to `record_bytes`.
+    /// Adds a member to the family of a main topic whose records have up to `record_bytes`.
     pub(super) fn add(
         &mut self,
         main: &str,
         member: &str,
         record_bytes: u64,
         limit_of: &dyn Fn(&str) -> Option<u64>,
-    ) -> bool {
-        let sent_bytes = record_bytes
-            .saturating_add(BATCH_HEADER_BYTES as u64)
-            .min(limit_of(main).unwrap_or(u64::MAX));
-        let fits = sent_bytes.saturating_add(HEADROOM_BYTES)
-            <= limit_of(member).unwrap_or(DEFAULT_MAX_MESSAGE_BYTES);
-        if fits {
-            self.is_assumed |= limit_of(member).is_none();
-            let (members, _) = self
-                .families
-                .entry(main.to_owned())
-                .or_insert((Vec::new(), record_bytes));
-            members.push(member.to_owned());
-        }
-        fits
+    ) {
+        self.is_assumed |= limit_of(member).is_none();
+        let (members, _) = self
+            .families
+            .entry(main.to_owned())
+            .or_insert((Vec::new(), record_bytes));
+        members.push(member.to_owned());
     }
 
     /// Returns the `families` section, or nothing if there is no family.

@@ -15,7 +15,7 @@ use sizegate_protocol::vocabulary::free_rule_names;
 
 use super::KnownCluster;
 use super::exposition::MeasuredTopic;
-use super::families::{Declared, Memberships};
+use super::families::{Declared, Memberships, has_room};
 use super::floors::CurrentLimits;
 use super::limits::{Needs, Target};
 use super::pattern_rule::{LimitedTopic, PatternRule};
@@ -119,7 +119,9 @@ pub(super) fn rules(
                     current: (cluster.current_limits)(name)
                         .unwrap_or_else(|| CurrentLimits::of_metrics(&measured.excluded)),
                 }),
-                Err(reason) => _ = exempt.entry(reason).or_default().insert(name.clone()),
+                Err(reason) => {
+                    exempt.entry(reason).or_default().insert(name.clone());
+                }
             }
         }
         if let Some(rule) = PatternRule::new(pattern, &limited) {
@@ -129,18 +131,22 @@ pub(super) fn rules(
             let matcher = pattern.compile();
             let limited = BTreeSet::from_iter(limited.iter().map(|topic| topic.name));
             // A member inherits the rule that it shares with its main topic, and is then exempt from the limits.
-            exempt
-                .entry(Exemption::Member)
-                .or_default()
-                .retain(|member| {
-                    let mains = Vec::from_iter(families.mains_of(member));
-                    let is_shared = names.contains(member) && matcher.matches(member);
-                    let [main] = *mains else { return true };
-                    !(is_shared
-                        && limited.contains(&**main)
-                        && (families.enforced.contains(member)
-                            || declared.add(main, member, record_bytes, cluster.limit_of)))
-                });
+            let observed = exempt.entry(Exemption::Member).or_default();
+            for member in &observed.clone() {
+                let mains = Vec::from_iter(families.mains_of(member));
+                let [main] = *mains else { continue };
+                let shares_rule =
+                    names.contains(member) && matcher.matches(member) && limited.contains(&**main);
+                if !shares_rule {
+                    continue;
+                }
+                if families.enforced.contains(member) {
+                    observed.remove(member);
+                } else if has_room(main, member, record_bytes, cluster.limit_of) {
+                    declared.add(main, member, record_bytes, cluster.limit_of);
+                    observed.remove(member);
+                }
+            }
             names.retain(|name| !matcher.matches(name));
         } else {
             let why = "none of its topics that may have a limit, and that no earlier rule has, has a measured record";

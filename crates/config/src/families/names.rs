@@ -346,8 +346,10 @@ fn without_count(name: &str) -> Option<&str> {
 /// Strips two trailing counters, as in `retry-5000-1`.
 fn without_two_counts(name: &str) -> Option<&str> {
     let once = without_count(name)?;
-    let is_dash = name.get(once.len()..)?.starts_with('-');
-    without_count(once).filter(|_| is_dash)
+    if !name.get(once.len()..)?.starts_with('-') {
+        return None;
+    }
+    without_count(once)
 }
 
 #[cfg(test)]

@@ -294,13 +294,18 @@ impl Search<'_> {
         let verdict = self
             .context
             .verify(view.id, topic, record.batch, record.parts);
+        let verified = if mirror.is_none() {
+            verdict.and_then(Result::ok)
+        } else {
+            None
+        };
         list.push(OtherRecord {
             mirror: mirror.map(str::to_owned),
             topic: topic.to_owned(),
             partition: record.partition,
             offset,
             uri: uri.map(|uri| first_chars(uri, MAX_URI_CHARS).to_owned()),
-            verified: verdict.and_then(Result::ok).filter(|_| mirror.is_none()),
+            verified,
         });
     }
 

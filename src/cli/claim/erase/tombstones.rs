@@ -133,18 +133,20 @@ impl LatestRecords {
         match (self.committed.get_mut(key), transaction) {
             (None, _) => {}
             (Some(latest), None) => *latest = Some(offset).max(*latest),
-            (Some(_), Some(producer)) => drop(
-                self.open
-                    .entry(producer)
-                    .or_default()
-                    .insert(key.to_vec(), offset),
-            ),
+            (Some(_), Some(producer)) => {
+                let offsets = self.open.entry(producer).or_default();
+                offsets.insert(key.to_vec(), offset);
+            }
         }
     }
 
     fn end(&mut self, transaction: Option<i64>, is_aborted: bool) {
-        let ended = transaction.and_then(|producer| self.open.remove(&producer));
-        for (key, offset) in ended.filter(|_| !is_aborted).into_iter().flatten() {
+        let Some(producer) = transaction else { return };
+        let ended = self.open.remove(&producer);
+        if is_aborted {
+            return;
+        }
+        for (key, offset) in ended.into_iter().flatten() {
             self.add(None, &key, offset, false);
         }
     }

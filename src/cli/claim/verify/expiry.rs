@@ -44,11 +44,12 @@ impl Expiry {
 
     /// Notes an intact value. `timestamp_ms` is the time from which the broker counts its record's age.
     pub(super) fn note(&mut self, verified: &VerifiedTicket, timestamp_ms: i64) {
+        if verified.location.store != StoreKind::Age {
+            return;
+        }
         let recorded_ms = u64::try_from(timestamp_ms).ok();
         let written_ms = verified.ticket.at_ms.or(recorded_ms).unwrap_or(0);
-        let Some(expires) =
-            after(written_ms, self.kept).filter(|_| verified.location.store == StoreKind::Age)
-        else {
+        let Some(expires) = after(written_ms, self.kept) else {
             return;
         };
         let deleted = match self.max_age {
