@@ -60,7 +60,7 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
         let error = plane
             .error
             .as_ref()
-            .map_or_else(String::new, |error| format!("{error}. "));
+            .map_or_default(|error| format!("{error}. "));
         let text = format!("{error}Rules still apply, and the brokers enforce topic limits");
         found.push(Problem::urgent(
             "The control plane cannot read topics and limits",

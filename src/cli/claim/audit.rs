@@ -45,9 +45,7 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
     if claim.is_none() && suspects(comparison, &BTreeSet::new()).is_empty() {
         return audit;
     }
-    let store = claim
-        .map(|claim| claim.store.to_string())
-        .unwrap_or_default();
+    let store = claim.map_or_default(|claim| claim.store.to_string());
     let namespace = match cluster_namespace(&store, cluster).await {
         Ok(namespace) => namespace,
         Err(why) => {

@@ -49,6 +49,6 @@ impl Selection {
 }
 
 /// Converts a name to the form that a [`DivertedRecord`] has.
-fn as_listed(name: &str) -> Result<String, std::convert::Infallible> {
+fn as_listed(name: &str) -> Result<String, !> {
     Ok(printable(name.as_bytes()))
 }

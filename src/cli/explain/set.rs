@@ -226,9 +226,7 @@ fn invalid_value(key: &str, op: &ConfigOp) -> Option<String> {
     let plain = sizegate_config::parse_size(value)
         .ok()
         .filter(|bytes| key.ends_with(".bytes") && *bytes <= int.unsigned_abs());
-    let hint = plain
-        .map(|bytes| format!(" Write {key}={bytes}."))
-        .unwrap_or_default();
+    let hint = plain.map_or_default(|bytes| format!(" Write {key}={bytes}."));
     Some(format!(
         "the broker would answer INVALID_CONFIG (40): {key} must be a plain number from {} to {}.{hint}",
         range.start(),

@@ -91,9 +91,10 @@ impl ProbeReport {
                 &direct.summary(),
             ]));
         }
-        let like = self.like.as_ref().map_or(String::new(), |model| {
-            format!(", with the limits and rule of {model}")
-        });
+        let like = self
+            .like
+            .as_ref()
+            .map_or_default(|model| format!(", with the limits and rule of {model}"));
         let mut text = format!("topic {}{like}\n{}\n", self.topic, table(&rows));
         let mut kinds = BTreeSet::new();
         for (_, through, direct) in &shown {

@@ -354,7 +354,7 @@ fn sample_by(line: &str, topic_name: &str, label_name: &str) -> Option<Sample> {
             label = Some(value);
         }
         rest = after.trim_start();
-        rest = rest.strip_prefix(',').unwrap_or(rest).trim_start();
+        rest = rest.trim_prefix(',').trim_start();
     }
     // A timestamp may follow the value.
     let value: f64 = rest

@@ -198,7 +198,7 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
     match finding {
         Proposal::Limit(found) => {
             let refuses = refusing(found.refuses, found.measured, what);
-            let tighter = found.tighter.map_or(String::new(), |(bytes, refuses)| {
+            let tighter = found.tighter.map_or_default(|(bytes, refuses)| {
                 let refuses = refusing(refuses, found.measured, what);
                 format!(
                     "; p99.9 + {}%: {}, {refuses}",
@@ -211,7 +211,7 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
             } else {
                 ""
             };
-            let raised = found.raised_for.map_or(String::new(), |bytes| {
+            let raised = found.raised_for.map_or_default(|bytes| {
                 format!("; raised because unmeasured batches may hold up to {bytes} bytes")
             });
             line(

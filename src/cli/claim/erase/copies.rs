@@ -222,7 +222,7 @@ impl Search<'_> {
             topics: &BTreeSet::from([origin.topic.clone()]),
         };
         let holders = view.holders(issuers, also).await?;
-        let place = mirror.map_or_else(String::new, |id| format!("mirror {id}: "));
+        let place = mirror.map_or_default(|id| format!("mirror {id}: "));
         let doubts = holders.doubts.iter();
         let doubts = doubts.map(|doubt| format!("{place}{doubt}"));
         self.found.unread.extend(doubts);

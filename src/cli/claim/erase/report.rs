@@ -279,6 +279,6 @@ fn position(record: &OtherRecord) -> String {
         record.topic,
         record.partition,
         record.offset,
-        mirror.map_or_else(String::new, |id| format!(" in mirror {id}"))
+        mirror.map_or_default(|id| format!(" in mirror {id}"))
     )
 }
