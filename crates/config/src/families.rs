@@ -13,7 +13,10 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-pub use names::{ImpliedFamily, MemberName, infer_family, is_named_like_member, member_words};
+pub use names::{
+    COMMON_MEMBER_NAMES, DEAD_LETTER_ENDINGS, ImpliedFamily, MemberName, infer_family,
+    is_named_like_member, member_words,
+};
 use sizegate_protocol::vocabulary::{DEFAULT_MAX_REQUEST_SIZE, labelled};
 
 pub use self::declared_members::{DeclaredMain, DeclaredMembers};

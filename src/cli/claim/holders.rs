@@ -9,7 +9,7 @@ use std::sync::Arc;
 use sizegate_advice::findings::Comparison;
 use sizegate_advice::findings::claims::{fallback_names, redeem_settings};
 use sizegate_cluster::{Cluster, TopicSelection};
-use sizegate_config::families::Families;
+use sizegate_config::families::{COMMON_MEMBER_NAMES, Families};
 use sizegate_config::patterns::MAIN;
 use sizegate_config::{ClaimCheck, Redeem, TopicPattern};
 use sizegate_policy::ClaimRules;
@@ -18,16 +18,6 @@ use sizegate_policy::facts::ClusterFacts;
 use sizegate_ticket::Origin;
 
 use super::doubt::Doubt;
-
-/// Common names of retry and dead-letter topics. If one is hidden, the list of topics may lack others too.
-const USUAL_MEMBERS: [&str; 6] = [
-    "{main}-dlt",
-    "{main}.DLT",
-    "{main}-dlq",
-    "{main}-retry",
-    "{main}-retry-0",
-    "dlq.{main}",
-];
 
 /// A cluster with its topics and the configuration that sizegate has there.
 pub(super) struct ClusterView<'a> {
@@ -273,7 +263,7 @@ impl ClusterView<'_> {
             }
         }
         if is_open_ended {
-            names.extend(USUAL_MEMBERS.map(str::to_owned));
+            names.extend(COMMON_MEMBER_NAMES.map(str::to_owned));
         }
         names.iter().map(|name| name.replace(MAIN, main)).collect()
     }

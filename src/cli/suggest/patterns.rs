@@ -10,6 +10,7 @@ use std::fmt::Write as _;
 use serde_json::Value;
 use sizegate_advice::findings::internal_topic_owner;
 use sizegate_config::TopicPattern;
+use sizegate_config::families::DEAD_LETTER_ENDINGS;
 use sizegate_protocol::text::first_chars;
 use sizegate_protocol::vocabulary::free_rule_names;
 
@@ -26,9 +27,6 @@ const MAX_STEM_CHARS: usize = 90;
 
 /// The endings of the topics that Kafka Streams creates, and renumbers when a topology changes.
 const STREAMS_ENDINGS: [&str; 2] = ["-changelog", "-repartition"];
-
-/// The endings of the topics that error handlers create, and may not have written to yet.
-const DEAD_LETTER_ENDINGS: [&str; 4] = ["-dlt", "-dlq", ".DLT", ".dlq"];
 
 /// The topics among which the patterns are matched.
 pub(super) struct Surveyed<'a> {

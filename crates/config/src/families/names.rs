@@ -51,6 +51,21 @@ const LEADING_WORDS: [&str; 11] = [
     "dead-letter-topic",
 ];
 
+/// The commonest endings of dead-letter topics. `suggest` exempts them if it cannot list the topics, because an error
+/// handler may not have written to its topic yet.
+pub const DEAD_LETTER_ENDINGS: [&str; 4] = ["-dlt", "-dlq", ".DLT", ".dlq"];
+
+/// Common names of retry and dead-letter topics. The `claim` commands ask the broker for them, because if one is hidden,
+/// the list of topics may lack other members too.
+pub const COMMON_MEMBER_NAMES: [&str; 6] = [
+    "{main}-dlt",
+    "{main}.DLT",
+    "{main}-dlq",
+    "{main}-retry",
+    "{main}-retry-0",
+    "dlq.{main}",
+];
+
 /// The characters that separate the parts of a name.
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
 
