@@ -58,7 +58,7 @@ pub struct GapView {
     pub headroom_bytes: u64,
     /// The shortfall of the member's limit, or 0 if there is none.
     pub gap_bytes: Option<u64>,
-    /// The change that closes the gap, or that makes room for older records too. `None` if no change is
+    /// The change that closes the gap, or one that also makes room for older records. `None` if no change is
     /// needed or known.
     pub fix: Option<FixView>,
 }

@@ -1,4 +1,4 @@
-//! Sums up the problems and failures of a replica, or of all replicas, in one word.
+//! Summarises the problems and failures of a replica, or of all replicas, in one word.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -50,8 +50,8 @@ impl Health {
     }
 }
 
-/// Gives each replica in a merged status its health. A ready status becomes degraded unless all of
-/// them are ready.
+/// Adds `health` to each replica in a merged status. The overall health changes from ready to
+/// degraded unless all replicas are ready.
 pub(super) fn add_replicas_health(status: &mut Value) {
     let mut are_all_ready = true;
     let replicas = status.get_mut("replicas").and_then(Value::as_array_mut);

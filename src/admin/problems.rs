@@ -1,4 +1,4 @@
-//! Words the problems of one replica, each with its next step, for `/api/v1/status`.
+//! Describes the problems of one replica, each with its next step, for `/api/v1/status`.
 
 use serde::Serialize;
 use sizegate_protocol::text::{counted, rfc3339};
@@ -8,7 +8,7 @@ use super::status::StatusView;
 /// A problem that needs attention.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Problem {
-    /// Whether something is broken. Otherwise, it may break.
+    /// Whether something is already broken, rather than at risk.
     pub is_urgent: bool,
     title: &'static str,
     text: String,

@@ -8,7 +8,7 @@ use sizegate_telemetry::{RefusalEntry, RefusalQuery, Refusals};
 #[derive(Debug, Serialize)]
 pub(super) struct RefusalsView {
     refusals: Vec<RefusalView>,
-    /// The latest refusal of each recent group that has none in `refusals`. Only a query without a filter has any.
+    /// The latest refusal of each recent group that has none in `refusals`. Empty if the query has a filter.
     earlier: Vec<RefusalView>,
 }
 

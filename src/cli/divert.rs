@@ -59,7 +59,7 @@ enum DivertCommand {
 pub(super) fn run(args: DivertArgs) -> ExitCode {
     match args.command {
         DivertCommand::List(args) => {
-            // Otherwise the freed Fetch responses stay resident in addition to the records.
+            // Without these thresholds, the memory of freed Fetch responses stays resident in addition to the records.
             super::allocator::set_thresholds(&args.common.config);
             list::run(&args)
         }

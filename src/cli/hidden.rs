@@ -76,7 +76,8 @@ pub(super) fn unread(topic: &str, operation: &str, commands: &Commands) -> Unrea
     }
 }
 
-/// Names each hidden member of these topics' families, whose limits would otherwise lower theirs.
+/// Returns a note for each hidden member of these topics' families. If visible, such a member could
+/// lower its main topic's limits.
 pub(super) async fn member_notes(
     topics: &[String],
     policy: &sizegate_policy::Policy,

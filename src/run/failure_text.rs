@@ -1,4 +1,4 @@
-//! Words each failure once, with its next step, for `/api/v1/status` and for `explain`.
+//! Describes each failure and its next step, so that `/api/v1/status` and `explain` use the same text.
 
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ fn address(store: StoreKind, config: &Config) -> String {
     uri.map_or_else(|| store.config_key().to_owned(), ToString::to_string)
 }
 
-/// Names the part, without an article.
+/// Names the component that failed, without an article.
 fn subject(fault: &Fault, name: &str) -> String {
     match fault {
         Fault::Store(StoreKind::Age) => format!("object store {name}"),

@@ -2,10 +2,10 @@
 //!
 //! | Part | Its failure ends when |
 //! |---|---|
-//! | A store | it takes a write, a request of the failing operation succeeds there, or offloading ends |
-//! | A side topic | it takes a write, or the known topics disprove the cause |
+//! | A store | it accepts a write, a request of the failing operation succeeds there, or offloading ends |
+//! | A side topic | it accepts a write, or the control plane finds that the cause is gone |
 //! | A topic's settings | the control plane reads them, or finds that the topic is gone |
-//! | Memory | no batch has lacked it for [`MEMORY_QUIET_TIME`] |
+//! | Memory | no batch has failed for lack of it for [`MEMORY_QUIET_TIME`] |
 
 use std::time::{Duration, SystemTime};
 
@@ -44,7 +44,7 @@ pub(super) enum Evidence {
 pub(super) enum State {
     /// Nothing shows that the part works again.
     Failing,
-    /// The part has taken a write since.
+    /// The part has accepted a write since the failure.
     Succeeded,
     /// No write has tested the part, but the cause is gone.
     Disproved,
@@ -100,7 +100,7 @@ impl Failure {
 pub(super) fn failures(shared: &Shared) -> Vec<Failure> {
     let policy = shared.policy.load();
     let mut writes = shared.failed_writes.list();
-    // No write will ever end a failure of a part that a reload has stopped using.
+    // Omit the parts that are unused since a reload, because no write will ever end their failures.
     writes.retain(|write| match &write.fault {
         Fault::SideTopic(name, _) => policy.is_own_topic(name),
         Fault::Store(_) => policy.may_offload(&write.topic).is_some(),

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use sizegate_advice::explain::{Question, client_name};
 use sizegate_proxy::Shared;
 
-/// Returns the library or program that the question's client id has reported, unless the question
-/// names one itself, or several have used that id.
+/// Returns the library or program that has connected with the question's client id. Returns `None`
+/// if the question already names one, or if several have used that id.
 pub(super) fn known_client(shared: &Shared, question: &Question) -> Option<&'static str> {
     if question.client.is_some() || question.producer.software.is_some() {
         return None;

@@ -47,7 +47,7 @@ pub(super) enum MergeRule {
     SumEach,
     /// A map of numbers, added by key.
     SumByKey,
-    /// An optional maximum for each gate that measures bytes, under the key of its limit.
+    /// An optional maximum for each gate that measures bytes, keyed by the name of the gate's limit.
     MaxByGate,
     /// A set of strings.
     Texts,

@@ -66,7 +66,7 @@ pub(super) fn advice_text(advice: &[String]) -> String {
     paragraphs.map(|text| format!("\n{text}")).collect()
 }
 
-/// Describes the room for dead letters, if any limit leaves it.
+/// Describes the headroom that detected retry and dead-letter topics get, if it applies to any limit.
 fn room_text(config: &Config) -> Option<String> {
     let rules = config.rules.iter();
     let rules = rules.filter(|rule| !matches!(rule.action, Action::Divert | Action::Offload));

@@ -54,7 +54,7 @@ pub(super) struct Samples {
     pub unsampled: u64,
 }
 
-/// The bytes that some topics may still read. Each request in flight can exceed them.
+/// The number of bytes that may still be read from a group of topics. Requests that are in flight can exceed it.
 struct Budget {
     left_bytes: Cell<u64>,
     spent: CancellationToken,
@@ -126,7 +126,7 @@ pub(super) async fn sample(
 
 /// The result of searching one window.
 #[derive(Default)]
-struct Searched {
+struct SearchResult {
     first: Option<Sample>,
     last: Option<Sample>,
     /// The offset after the last batch that was searched.
@@ -200,15 +200,15 @@ impl Sampler<'_> {
         reader: &mut TopicReader,
         range: PartitionRange,
         wants_first: bool,
-    ) -> Result<Searched, ReadError> {
+    ) -> Result<SearchResult, ReadError> {
         let partition = range.partition;
         let start = range.offsets.start;
         let before_bytes = reader.received_bytes();
         if before_bytes >= self.max_bytes || self.budget.spent.is_cancelled() {
-            return Ok(Searched::default());
+            return Ok(SearchResult::default());
         }
         let mut scan = reader.scan([range], MAX_BATCH_BYTES.into());
-        let mut found = Searched::default();
+        let mut found = SearchResult::default();
         let mut bytes = 0_u64;
         while !(wants_first && found.first.is_some())
             && let Some(scanned) = scan.next().await?

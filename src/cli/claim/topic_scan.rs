@@ -16,9 +16,10 @@ use super::tickets::MAX_DECODED_BATCH_BYTES;
 /// An upper bound on the length of an object key, which consists of a cluster id, a topic name, a date and a digest.
 const MAX_KEY_BYTES: usize = 1024;
 
-/// The wait for a turn after which a topic's ends are read again. Its records may be copied and
-/// deleted at any time, so a recent end finds more of the copies.
-const MAX_AGE_OF_ENDS: Duration = Duration::from_secs(1);
+/// The maximum age of a topic's offset ranges when its reader gets its turn to fetch. Older ranges
+/// are read again: records may be copied and deleted at any time, so recent end offsets cover more
+/// of the copies.
+const MAX_RANGE_AGE: Duration = Duration::from_secs(1);
 
 /// A record that has a value.
 pub(super) struct ScannedRecord<'a> {
@@ -98,7 +99,7 @@ async fn scan_topic(
     if ranges.iter().any(|range| !range.offsets.is_empty()) {
         let read_at = Instant::now();
         reader.take_turn().await;
-        if read_at.elapsed() > MAX_AGE_OF_ENDS {
+        if read_at.elapsed() > MAX_RANGE_AGE {
             ranges = reader.ranges(&partitions).await?;
         }
     }

@@ -42,7 +42,7 @@ impl Sequence {
     }
 }
 
-/// A period of one connection in which a partition's batches received no error, so that none of them was a retry of another.
+/// A period during which one connection received no error for a partition. No batch in it is a retry of another one in it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Attempt {
     pub connection: u32,

@@ -69,8 +69,8 @@ pub(super) fn plan(
     copies.iter().map(status).collect()
 }
 
-/// Returns the copies that have a timestamp and may equal another record. Equal ones keep their
-/// order. Most copies are unique, and leaving them out saves the memory of their groups.
+/// Returns the copies that have a timestamp and may equal another record. Equal copies keep their
+/// order. Most copies are unique, so omitting them saves the memory for grouping them.
 fn with_equals<'a>(copies: &'a [DivertedRecord], history: &History) -> Vec<&'a DivertedRecord> {
     let mut sorted = Vec::from_iter(copies.iter().filter(|copy| copy.produced_ms.is_some()));
     sorted.sort_by_key(|copy| copy.sent);

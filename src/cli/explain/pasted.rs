@@ -165,7 +165,7 @@ struct RememberedRefusal {
     client_id: String,
     software: Option<String>,
     principal: Option<String>,
-    /// The message, whose suffix has fields that the answer lacks.
+    /// The refusal's message. Its suffix has fields that the response does not list separately.
     text: String,
 }
 

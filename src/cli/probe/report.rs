@@ -46,9 +46,11 @@ impl ProbeReport {
         }
     }
 
-    /// Returns whether a lower limit refuses even the step that is within a gate's limit, and its steps show nothing else. A step
-    /// that both this gate and the broker refuse shows that their limits agree, and a compressed
-    /// one that this gate refuses shows what it adds to a limit on the wire.
+    /// Returns whether a lower limit hides a gate: another gate refuses even the step at this
+    /// gate's limit, and none of this gate's steps is informative. A step that both this gate and
+    /// the broker refuse is informative, because it shows that their limits agree. So is a
+    /// compressed step that this gate refuses, because it shows what the gate adds to a limit on
+    /// the compressed size.
     fn is_hidden(&self, gate: Gate) -> bool {
         let steps = || self.steps.iter().filter(|(step, ..)| step.gate == gate);
         let is_by_other = |through: &SendOutcome| through.gate().is_some_and(|other| other != gate);

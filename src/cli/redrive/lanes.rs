@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! * A partition has one write in flight, so a record is never stored before an earlier one whose write has failed.
-//! * Nothing is sent while a broker throttles. It would read the write later, even after the command has been killed and the next
-//!   run has found the record missing.
+//! * Nothing is sent while a broker throttles. The broker would process the write later, possibly
+//! after the command has been killed and the next run has found the record missing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use tokio_util::sync::CancellationToken;
 
 /// The total size of the records that may wait for their writes. A larger record waits alone.
 const MAX_QUEUED_BYTES: u32 = 32 << 20;
-/// The least that a record counts for.
+/// The minimum size that a record is counted as.
 const MIN_RECORD_BYTES: u32 = 4 << 10;
-/// The sizes of the window for writes, in bytes.
+/// The bounds of the concurrency limit, in bytes of writes in flight.
 const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
     smallest: MIN_RECORD_BYTES as u64,
     first: 256 << 10,
     largest: MAX_QUEUED_BYTES as u64,
 };
-/// The time after which an answer halves the window. The producer repeats a write that takes twice as long.
+/// The response time at which a write halves the concurrency limit. The producer retries a write that takes twice as long.
 const SLOW_WRITE: Duration = Duration::from_secs(5);
 /// The longest pause that a broker can ask for.
 const MAX_THROTTLE_TIME: Duration = Duration::from_mins(10);
@@ -65,7 +65,7 @@ pub(in crate::cli) async fn write_in_order<R>(
 ) -> Result<(), String> {
     let producer = &cluster.producer(u32::MAX);
     let write = &write;
-    let window = &ConcurrencyLimit::new(CONCURRENCY_BOUNDS);
+    let concurrency = &ConcurrencyLimit::new(CONCURRENCY_BOUNDS);
     let mut lanes = Lanes {
         queues: HashMap::new(),
         room: Arc::new(Semaphore::new(MAX_QUEUED_BYTES as usize)),
@@ -76,7 +76,7 @@ pub(in crate::cli) async fn write_in_order<R>(
         lanes.queues.insert(partition, queue);
         writers.push(async move {
             while let Some((record, room)) = records.recv().await {
-                let permit = window.acquire(room.num_permits() as u64).await;
+                let permit = concurrency.acquire(room.num_permits() as u64).await;
                 let throttle_time = write(producer, partition, record).await?;
                 if throttle_time.is_zero() && permit.elapsed() < SLOW_WRITE {
                     permit.answered();

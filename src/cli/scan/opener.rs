@@ -28,10 +28,10 @@ impl<'a> Opener<'a> {
         }
     }
 
-    /// Opens the named topics while their limits are read, which saves round trips. A failure is
-    /// ignored, and is met again by [`Opener::open`].
+    /// Opens the named topics while their limits are read, which saves round trips. Errors are
+    /// ignored here, because [`Opener::open`] tries again and reports them.
     pub(super) async fn open_ahead(&self) {
-        // A search by time can fetch, and such a reader would keep its turn while others need it.
+        // A search by time may fetch records. Only a few readers may fetch at a time, so an idle one would block the others.
         if self.args.last.is_some() {
             return;
         }
@@ -45,7 +45,7 @@ impl<'a> Opener<'a> {
         opening.collect::<()>().await;
     }
 
-    /// Opens a topic, unless that has been done ahead.
+    /// Opens a topic, unless [`Opener::open_ahead`] already has.
     pub(super) async fn open(&self, topic: &str) -> Result<Opened, ReadError> {
         if let Some(opened) = self.ahead.borrow_mut().remove(topic) {
             return Ok(opened);
@@ -53,7 +53,7 @@ impl<'a> Opener<'a> {
         let mut reader = self.readers.open(topic).await?;
         let partitions = reader.partitions();
         let mut ranges = match self.args.last {
-            Some(last) => reader.ranges_since(&partitions, before(last)).await?,
+            Some(last) => reader.ranges_since(&partitions, epoch_ms_ago(last)).await?,
             None => reader.ranges(&partitions).await?,
         };
         for range in &mut ranges {
@@ -77,7 +77,8 @@ impl<'a> Opener<'a> {
     }
 }
 
-fn before(time: Duration) -> i64 {
+/// Returns the timestamp of this long ago, in milliseconds since the epoch.
+fn epoch_ms_ago(time: Duration) -> i64 {
     let then = SystemTime::now().checked_sub(time).unwrap_or(UNIX_EPOCH);
     let since = then.duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

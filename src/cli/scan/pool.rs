@@ -57,7 +57,7 @@ struct Results {
     topic: String,
     max_examples: usize,
     sample: u64,
-    /// The tallies that no worker is adding to.
+    /// The tallies that no worker is currently using.
     tallies: parking_lot::Mutex<Vec<TopicTally>>,
 }
 
@@ -231,7 +231,7 @@ impl Worker {
             .trial
             .judge(topic, partition, &batch.bytes, measured)
             .await;
-        // The stored ticket passes, but its producer sent the value.
+        // The stored ticket is within the limits, but the original value that its producer sent may not be.
         if let Some(bytes) = tally.last_offloaded_bytes
             && tried.over.is_empty()
             && let policy = self.policy.for_topic(topic)

@@ -110,7 +110,7 @@ pub(super) struct TopicTally {
     skipped_max_bytes: f64,
     /// The size of the largest offloaded value, if a batch has tickets.
     offloaded_max_bytes: Option<u64>,
-    /// The same for the batch that was measured last.
+    /// The size of the largest offloaded value in the most recently measured batch.
     pub(super) last_offloaded_bytes: Option<u64>,
     max_examples: usize,
 }

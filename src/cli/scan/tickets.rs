@@ -9,8 +9,9 @@ use crate::cli::claim::tickets::mark_of;
 /// The most that one worker decompresses into memory.
 const MAX_OPENED_BYTES: u64 = 16 << 20;
 
-/// Returns the size of the largest offloaded value of a batch in which the name of the ticket header occurs, or `None` if no
-/// record has that header. The name can also be part of a key or a value. The size is 0 if the tickets cannot be read.
+/// Returns the size of the largest offloaded value in a batch that contains the ticket header's
+/// name. Returns `None` if no record has that header, because the name can also be part of a key or
+/// a value. The size is 0 if the tickets cannot be read.
 pub(super) fn largest_value_bytes(batch: &Bytes, decoders: &mut Decoders) -> Option<u64> {
     let open = match OpenBatch::open(batch, MAX_OPENED_BYTES, decoders) {
         Ok(open) => open,

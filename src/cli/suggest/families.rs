@@ -22,7 +22,7 @@ pub(crate) struct Memberships {
     mains: BTreeMap<String, BTreeSet<String>>,
     /// The members that the configuration is known to declare.
     declared: BTreeSet<String>,
-    /// The main topics that are only named like members.
+    /// The topics that are named like members, but are really main topics.
     misnamed: BTreeSet<String>,
     /// The members that the configuration is known to declare in an enforcing family.
     pub(super) enforced: BTreeSet<String>,
@@ -119,7 +119,7 @@ impl Memberships {
 pub(super) struct Declared {
     /// The members and the record limit of each main topic.
     families: BTreeMap<String, (Vec<String>, u64)>,
-    /// Whether Kafka's default stands in for the limit of a member.
+    /// Whether a member's limit is unknown, so that Kafka's default was assumed.
     is_assumed: bool,
 }
 

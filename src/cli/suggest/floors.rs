@@ -13,7 +13,7 @@ use super::limits::{Needs, hides_record_limit};
 /// The floor of `record_bytes`. It leaves a family's headroom below Kafka's default
 /// `message.max.bytes` and Java's default `max.request.size`.
 const RECORD_FLOOR_BYTES: u64 = 950 << 10;
-/// The floor of `uncompressed_bytes`: a full batch of 1 MiB that has shrunk to a sixteenth.
+/// The floor of `uncompressed_bytes`: a full batch of 1 MiB at a compression ratio of 16.
 const UNCOMPRESSED_FLOOR_BYTES: u64 = 16 << 20;
 
 /// The limits that the configuration gives a topic now.
@@ -22,7 +22,7 @@ pub(crate) struct CurrentLimits {
     pub action: Action,
     pub record_bytes: Option<u64>,
     pub uncompressed_bytes: Option<u64>,
-    /// Whether the topic's rule is known to name it, and so says nothing about new topics.
+    /// Whether the topic's rule is known to list it by name. Such a rule says nothing about the limits of new topics.
     pub is_named: bool,
 }
 
@@ -51,7 +51,7 @@ impl CurrentLimits {
             || self.enforced(self.uncompressed_bytes) < uncompressed_bytes
     }
 
-    /// Returns the size above which one of the topic's limits refuses.
+    /// Returns this limit if the topic enforces it, and otherwise `u64::MAX`.
     fn enforced(&self, limit_bytes: Option<u64>) -> u64 {
         match limit_bytes {
             Some(bytes) if self.action == Action::Reject => bytes,
@@ -70,7 +70,7 @@ pub(super) struct Floors {
 impl Floors {
     /// Returns the floors for a pattern whose topics have these limits.
     pub(super) fn of(topics: &[CurrentLimits]) -> Self {
-        // A rule that diverts or offloads stays before the suggested one.
+        // Rules that divert or offload are ignored, because they will still precede the suggested rule.
         let rejecting = topics
             .iter()
             .filter(|it| !matches!(it.action, Action::Divert | Action::Offload));

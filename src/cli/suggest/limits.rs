@@ -121,8 +121,8 @@ pub(super) fn suggest(measured: &MeasuredTopic, target: &Target) -> TopicLimits 
     limits
 }
 
-/// Returns whether an `uncompressed_bytes` refuses every record that a `record_bytes` would, which
-/// makes the latter redundant.
+/// Returns whether `uncompressed_bytes` makes `record_bytes` redundant, by refusing every record
+/// that `record_bytes` would refuse.
 pub(super) const fn hides_record_limit(uncompressed_bytes: u64, record_bytes: u64) -> bool {
     uncompressed_bytes <= record_bytes.saturating_add(BATCH_HEADER_BYTES as u64)
 }
@@ -191,7 +191,7 @@ fn for_each_gate(measured: &MeasuredTopic, target: &Target) -> TopicLimits {
 pub(super) struct Needs {
     pub record: u64,
     pub uncompressed: u64,
-    /// The sizes to allow plus the margin, before they are rounded up to the two limits.
+    /// The largest sizes to allow plus the margin, before they are rounded up to `record` and `uncompressed`.
     pub unrounded_record: u64,
     pub unrounded_uncompressed: u64,
 }

@@ -39,7 +39,7 @@ impl<'a> PatternRule<'a> {
     pub(super) fn new(pattern: &'a TopicPattern, topics: &'a [LimitedTopic<'a>]) -> Option<Self> {
         let mut record = largest(topics, |needs| needs.record)?;
         let mut uncompressed = largest(topics, |needs| needs.uncompressed);
-        // A name matches no future topic.
+        // An exact name matches no future topic, so it needs no floor.
         if !pattern.is_exact() {
             let floors = Floors::of(&Vec::from_iter(topics.iter().map(|topic| topic.current)));
             record = floored(topics, floors, Floors::record_bytes);
@@ -83,8 +83,8 @@ impl<'a> PatternRule<'a> {
                 let _ = writeln!(out, "      {key}: {}   # {reason}", size_text(*bytes));
             }
         }
-        // A limit on the wire would apply to all of the team's topics, each of which has one at the
-        // broker.
+        // A fixed `batch_bytes` would apply to all of the pattern's topics, although each already
+        // has its own limit at the broker.
         out + "      batch_bytes: inherit\n"
     }
 
@@ -136,7 +136,7 @@ impl<'a> PatternRule<'a> {
 
 /// Returns the largest limit that a topic needs, unless none is known.
 fn largest(topics: &[LimitedTopic<'_>], need: impl Fn(&Needs) -> u64) -> Option<Entry> {
-    // The first of several equal topics is named.
+    // If several topics have the same need, the reason names the first.
     let topic = topics.iter().rev().max_by_key(|topic| need(&topic.needs))?;
     let bytes = need(&topic.needs);
     (bytes > 0).then(|| Entry {
@@ -145,7 +145,7 @@ fn largest(topics: &[LimitedTopic<'_>], need: impl Fn(&Needs) -> u64) -> Option<
     })
 }
 
-/// Like [`largest`], for a limit that has a floor: the need of a topic without traffic.
+/// Like [`largest`], for a limit that has a floor. The floor is the limit for a topic without traffic.
 fn floored(topics: &[LimitedTopic<'_>], floors: Floors, limit: fn(Floors, &Needs) -> u64) -> Entry {
     let floor_bytes = limit(floors, &Needs::default());
     let reason = if floor_bytes < limit(Floors::of(&[]), &Needs::default()) {

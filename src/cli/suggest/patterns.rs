@@ -54,7 +54,7 @@ impl Exemption {
             Self::Internal => "Internal topics, whose producers cannot skip a refused record",
             Self::Streams => "The internal topics that Kafka Streams may create later",
             Self::Member => {
-                "Retry and dead-letter topics without a main topic in their rule, or too small for its records (docs/families.md)"
+                "Retry and dead-letter topics that share no rule with a main topic, or cannot hold its records (docs/families.md)"
             }
             Self::Offloaded => {
                 "Topics whose values are offloaded, so tickets were measured instead of what producers send"
@@ -70,7 +70,7 @@ impl Exemption {
 }
 
 /// Returns the entries of `rules` for these patterns and then the `families` of their topics, as YAML.
-/// A topic counts only for its first rule.
+/// A topic affects only the first rule that matches it.
 pub(super) fn rules(
     patterns: &[&TopicPattern],
     surveyed: &Surveyed<'_>,
@@ -128,7 +128,8 @@ pub(super) fn rules(
             let record_bytes = rule.record_bytes();
             let matcher = pattern.compile();
             let limited = BTreeSet::from_iter(limited.iter().map(|topic| topic.name));
-            // A member inherits the rule that it shares with its main topic, and is then exempt from the limits.
+            // A declared member that shares its main topic's rule is exempt from that rule's
+            // limits, so it need not be in the observing rule.
             let observed = exempt.entry(Exemption::Member).or_default();
             for member in &observed.clone() {
                 let mains = Vec::from_iter(families.mains_of(member));
@@ -147,10 +148,9 @@ pub(super) fn rules(
             }
             names.retain(|name| !matcher.matches(name));
         } else {
-            let why = "none of its topics that may have a limit, and that no earlier rule has, has a measured record";
             let _ = writeln!(
                 limiting,
-                "  # {}: no suggestion: {why}",
+                "  # {}: no suggestion: no record was measured in its remaining topics",
                 one_line(&pattern.text())
             );
         }
@@ -162,7 +162,7 @@ pub(super) fn rules(
     observing_rule(&exempt, &mut taken) + &limiting + &declared.yaml()
 }
 
-/// Returns the patterns with their matches. Each precedes the first that matches more, and all of its topics.
+/// Returns the patterns with their matches. A pattern comes before every wider one.
 fn narrower_first<'a>(
     patterns: &[&'a TopicPattern],
     names: &BTreeSet<&'a String>,

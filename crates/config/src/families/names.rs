@@ -35,7 +35,7 @@ const PREFIXES: [(&str, MemberKind); 3] = [
     ("retry", MemberKind::Retry),
 ];
 
-/// Words that mark a dead-letter topic as its whole name or as its start. Detection ignores these
+/// Words that mark a dead-letter topic if they are its whole name or start it. Detection ignores these
 /// names, because they often contain no main topic.
 const LEADING_WORDS: [&str; 11] = [
     "dlq",
@@ -82,8 +82,7 @@ pub struct ImpliedFamily {
     pub kind: MemberKind,
 }
 
-/// The name of a topic that is named like a retry or dead-letter topic, whether or not its main
-/// topic exists.
+/// A name that follows a convention for retry or dead-letter topics, whether or not its main topic exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberName<'a> {
     name: &'a str,
@@ -112,8 +111,9 @@ impl<'a> MemberName<'a> {
         &self.mains
     }
 
-    /// Returns the name without its retry and dead-letter words, and with `x` in place of each. A
-    /// pattern that matches none of these names was written for dead letters.
+    /// Returns the names that the topic would have as an ordinary topic: with its retry and
+    /// dead-letter words removed, and with each replaced by `x`. A pattern that matches none of
+    /// these names was written for dead letters.
     pub fn ordinary_names(&self) -> Vec<String> {
         let mut names = self.mains.clone();
         names.retain(|main| !is_named_like_member(main));
@@ -134,13 +134,13 @@ pub fn member_words() -> impl Iterator<Item = &'static str> {
     SUFFIXES.into_iter().map(|(word, _)| word)
 }
 
-/// Returns whether a name ends in a word that ordinary topics have too.
+/// Returns whether a name ends in `error` or `errors`, as the names of ordinary topics also can.
 pub(super) fn ends_in_error(topic: &str) -> bool {
     let lower = topic.to_ascii_lowercase();
     lower.ends_with("error") || lower.ends_with("errors")
 }
 
-/// Returns the names that remain without one retry or dead-letter word, or `None` if there is no
+/// Returns the names that result from removing one retry or dead-letter word, or `None` if there is no
 /// such word.
 fn parents(name: &str) -> Option<Vec<String>> {
     // A client can send a name of any length.
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn other_words_do_not_make_a_name_like_a_members() {
+    fn names_without_a_retry_or_dead_letter_word_are_not_member_names() {
         let too_long = "a".repeat(MAX_TOPIC_NAME_BYTES) + "-dlq";
         let names =
             "orders dlthub DLTHUB deadletterbox retry errors error-log orders.failed dead é";

@@ -61,7 +61,7 @@ pub(super) struct ErasureReport<'a> {
     pub before: ObjectState,
     pub copies: Copies,
     pub tombstones: Tombstones,
-    /// Whether the erasure may take the value from another record of its topic, and `--include-shared` is missing.
+    /// Whether the erasure may also erase the value of another record in the same topic, and `--include-shared` is missing.
     pub lacks_consent: bool,
     /// Whether the store is likely to keep deleted objects as old versions.
     pub keeps_versions: bool,

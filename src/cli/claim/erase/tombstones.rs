@@ -63,7 +63,7 @@ impl Tombstones {
         found
     }
 
-    /// Adds the records at these offsets that no committed record with the same key follows.
+    /// Adds each record at these offsets, unless a later committed record has the same key.
     async fn add_latest(
         &mut self,
         cluster: &Cluster,
@@ -116,7 +116,7 @@ impl Tombstones {
     }
 }
 
-/// The latest offset of each key of one partition that has an erased record.
+/// The latest offsets in one partition, for the keys that have an erased record.
 #[derive(Default)]
 struct LatestRecords {
     /// The latest committed offset of each such key, if there is one yet.

@@ -18,8 +18,9 @@ pub(super) struct Expiry {
     max_age: Option<MaxRecordAge>,
     /// The retention of the objects.
     kept: Duration,
-    /// The tickets that outlive their objects or, without `max_age`, all whose objects expire.
+    /// The number of tickets that outlive their objects. If `max_age` is unknown, every ticket whose object expires counts.
     tickets: u64,
+    /// The earliest time at which one of their objects can expire.
     first: Option<SystemTime>,
 }
 
@@ -62,7 +63,7 @@ impl Expiry {
         }
     }
 
-    /// Returns a sentence on those tickets, if there are any.
+    /// Describes the tickets that outlive their objects, if there are any.
     pub(super) fn text(&self) -> Option<String> {
         let tickets = counted(self.tickets, "ticket");
         let first = rfc3339(self.first?);
@@ -75,7 +76,7 @@ impl Expiry {
         })
     }
 
-    /// Returns their number and the first expiry, or the reason why both are unknown.
+    /// Returns the number of such tickets and the first expiry, or the reason why both are unknown.
     pub(super) fn to_json(&self) -> Value {
         if self.max_age.is_none() && self.tickets > 0 {
             return json!({"tickets": null, "first_at": null, "unread": UNREAD});

@@ -34,7 +34,7 @@ pub(super) struct RestoredObject {
 pub(super) struct Markers(Mutex<HashMap<(StoreKind, String), HashSet<String>>>);
 
 impl Markers {
-    /// Returns the time of an object's erasure. Only a marker that the listing shows is read.
+    /// Returns the time of an object's erasure. The marker is read only if its folder's listing contains it.
     pub(super) async fn erased_through(
         &self,
         context: &ClaimContext<'_>,
