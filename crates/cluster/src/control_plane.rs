@@ -192,11 +192,16 @@ impl ControlPlane {
         let attempts = race(candidates.clone(), |to| {
             // A cluster that requires a login would otherwise count a failed one on every broker, every few seconds.
             let is_skipped = needs_login.load(Relaxed) && !bootstrap_servers.contains(&to);
-            let started = (!is_skipped).then(|| attempt(to.clone()));
+            let started = if is_skipped {
+                None
+            } else {
+                Some(attempt(to.clone()))
+            };
             async move {
-                let found = started.ok_or(None)?.await.inspect_err(|error| {
+                let found = started.ok_or(None)?.await;
+                if let Err(error) = &found {
                     needs_login.fetch_or(error.closed_at_metadata().is_some(), Relaxed);
-                });
+                }
                 found.map(|found| (to, found)).map_err(Some)
             }
         });

@@ -117,15 +117,16 @@ async fn find_anonymously(
                 .learn_nodes(&link, &metadata)
                 .map(|()| metadata)
         };
-        let metadata = request.await.inspect_err(|error| {
-            // A slow or unusual answer says nothing about logins.
-            if error.failed_at_metadata().is_none() {
-                control_plane
-                    .anonymous_broker
-                    .forget_if(|trusted| *trusted == to);
-            }
-        })?;
-        Ok((to, metadata))
+        let metadata = request.await;
+        // A slow or unusual answer says nothing about logins.
+        if let Err(error) = &metadata
+            && error.failed_at_metadata().is_none()
+        {
+            control_plane
+                .anonymous_broker
+                .forget_if(|trusted| *trusted == to);
+        }
+        Ok((to, metadata?))
     };
     // A listener that requires a login logs each request as a failed one, so no further address is tried.
     let candidates = if control_plane.status.is_degraded() {

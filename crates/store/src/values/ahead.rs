@@ -141,9 +141,12 @@ impl Reader {
             let Some(memory) = memory.lock().take() else {
                 return;
             };
-            if value.is_none() && cache.unclaimed.remove(&key) {
-                cache.remove_pending(&key, &read);
-                return;
+            if value.is_none() {
+                let was_unclaimed = cache.unclaimed.remove(&key);
+                if was_unclaimed {
+                    cache.remove_pending(&key, &read);
+                    return;
+                }
             }
             memory
         };
