@@ -91,6 +91,8 @@ async fn read_v2(tcp: &mut TcpStream) -> Result<Option<SocketAddr>, ProxyHeaderE
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::io::AsyncWriteExt as _;
 
     use super::*;
@@ -119,7 +121,7 @@ mod tests {
         let source = source.map_err(|error| error.to_string())?;
         let mut rest = Vec::new();
         tcp.read_to_end(&mut rest).await.unwrap();
-        Ok((source.map(|it| it.to_string()).unwrap_or_default(), rest))
+        Ok((source.map_or_default(|it| it.to_string()), rest))
     }
 
     fn version_2(extension_bytes: u16) -> Vec<u8> {
@@ -162,12 +164,9 @@ mod tests {
     async fn waiting_for_a_header_is_bounded() {
         let (mut peer, mut tcp) = pair().await;
         let silent = read_source(&mut tcp, SHORT, LONG, false).await;
-        assert!(matches!(silent, Err(ProxyHeaderError::Silent)));
+        assert_matches!(silent, Err(ProxyHeaderError::Silent));
         peer.write_all(b"PROXY TCP4").await.unwrap();
         let incomplete = read_source(&mut tcp, LONG, SHORT, false).await;
-        assert!(matches!(
-            incomplete,
-            Err(ProxyHeaderError::Incomplete(SHORT))
-        ));
+        assert_matches!(incomplete, Err(ProxyHeaderError::Incomplete(SHORT)));
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of streams over loopback: TLS in both directions, server names, client certificates, shutdown, and errors in
 //! PEM files.
 
+use std::assert_matches;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -295,7 +296,7 @@ fn mistakes_in_pem_files_name_the_key_and_the_file() {
         ..ClientTls::default()
     };
     let error = Connector::new(&cluster(Some(named))).unwrap_err();
-    assert!(matches!(error, TlsConfigError::ServerName { .. }));
+    assert_matches!(error, TlsConfigError::ServerName { .. });
 }
 
 #[tokio::test]

@@ -162,7 +162,7 @@ impl Batches<'_> {
             let place = self.reader.place(cursor.partition, Some(start));
             format!("{place} of {end}")
         };
-        self.cursors.front().map(describe).unwrap_or_default()
+        self.cursors.front().map_or_default(describe)
     }
 
     /// Fetches the current partition from `offset`, and retries transient failures.

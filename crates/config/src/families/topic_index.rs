@@ -141,7 +141,7 @@ pub(super) fn literal_prefix(source: &str) -> String {
         .and_then(|all| all.longest_common_prefix());
     // A prefix may end inside a character.
     let valid = common.and_then(|bytes| bytes.utf8_chunks().next());
-    valid.map_or_else(String::new, |chunk| chunk.valid().to_owned())
+    valid.map_or_default(|chunk| chunk.valid().to_owned())
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ fn compare(path: &str, old: &Value, new: &Value, style: ListStyle) -> Vec<String
 
 /// Pairs rules by name, so that inserting one does not report all later ones.
 fn compare_rules(old: &[Value], new: &[Value], style: ListStyle) -> Vec<String> {
-    let path = |rule: &Value| format!("rules[{}]", rule.get("name").map(text).unwrap_or_default());
+    let path = |rule: &Value| format!("rules[{}]", rule.get("name").map_or_default(text));
     let mut unpaired: HashMap<_, _> = old.iter().map(path).zip(old.iter().enumerate()).collect();
     let mut old_positions = Vec::new();
     let mut changes = Vec::new();

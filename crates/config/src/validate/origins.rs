@@ -46,7 +46,7 @@ pub(super) fn mirror(raw: RawMirror, path: &str, report: &mut Report) -> Mirror 
         );
     }
     Mirror {
-        cluster_id: raw.cluster_id.value().map(|id| id.0).unwrap_or_default(),
+        cluster_id: raw.cluster_id.value().map_or_default(|id| id.0),
         config_file: raw.config_file.value(),
     }
 }

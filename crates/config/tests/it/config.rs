@@ -14,6 +14,8 @@ mod reload;
 mod shipped;
 mod slips;
 
+use std::assert_matches;
+
 use sizegate_config::{Config, Env, Overrides};
 use tempfile::TempDir;
 
@@ -72,10 +74,7 @@ fn with(text: &str) -> Config {
 /// Asserts that loading the complete configuration `text` fails with exactly one error, which contains `expected`.
 fn assert_one_mistake(text: &str, expected: &str) {
     let mistakes = load(text).expect_err(text);
-    assert!(
-        matches!(mistakes.as_slice(), [only] if only.contains(expected)),
-        "{text}\n{mistakes:#?}"
-    );
+    assert_matches!(mistakes.as_slice(), [only] if only.contains(expected), "{text}");
 }
 
 /// Appends `text` to the minimal configuration, and asserts that loading fails with exactly the `expected` errors. In the

@@ -2,7 +2,6 @@
 //!
 //! `object_store`'s own client hides the request body, so this module builds a second client from the same options.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -60,7 +59,7 @@ impl UploadClient {
         // The connection takes the next chunk only when the socket has accepted the earlier ones.
         let chunks = chunks.into_iter().map(move |chunk| {
             attempt.record_progress();
-            Ok::<_, Infallible>(chunk)
+            Ok::<_, !>(chunk)
         });
         let body = reqwest::Body::wrap_stream(futures_util::stream::iter(chunks));
         let request = client.request(head.method, head.uri.to_string());

@@ -2,6 +2,7 @@
 
 mod ahead;
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -241,7 +242,7 @@ async fn a_value_too_large_for_the_cache_is_kept_until_a_response_collects_it() 
     drop(arrived.await.unwrap());
     drop(first);
     let mut second = fixture.values.begin(&wanted, true).unwrap();
-    assert!(matches!(second.progress(), ReadProgress::Here(_)));
+    assert_matches!(second.progress(), ReadProgress::Here(_));
     second.outcome().await.unwrap();
     fixture.values.trim();
     assert_eq!(fixture.values.reader.lock().bytes(), 0);
@@ -259,10 +260,10 @@ async fn an_object_that_is_larger_than_its_ticket_says_is_read_only_with_memory_
     let mut pending = fixture.values.begin(&wanted, false).unwrap();
     // A read that waits takes all memory that is free.
     while fixture.values.reader.reserve_free(1).is_some() {
-        assert!(matches!(pending.progress(), ReadProgress::Begun));
+        assert_matches!(pending.progress(), ReadProgress::Begun);
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    assert!(matches!(pending.progress(), ReadProgress::Begun));
+    assert_matches!(pending.progress(), ReadProgress::Begun);
     drop(others);
     assert!(pending.outcome().await.unwrap() == value);
     assert!(fixture.values.reader.reserve_free(3 * MIB as u64).is_some());

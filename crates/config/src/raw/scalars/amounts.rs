@@ -50,7 +50,7 @@ fn size_unit(unit: &str, text: &str) -> Result<u64, String> {
     match unit.to_ascii_uppercase().as_str() {
         "" => Ok(1),
         letter @ ("K" | "M" | "G") => {
-            let number = text.strip_suffix(unit).unwrap_or(text).trim_end();
+            let number = text.trim_suffix(unit).trim_end();
             Err(format!(
                 "the unit is ambiguous; did you mean `{number}{letter}iB` or `{number}{letter}B`?"
             ))
@@ -88,7 +88,7 @@ impl<const MIN_MS: u64> Scalar for Interval<MIN_MS> {
         loop {
             let (number, after) = Decimal::split(rest)?;
             rest = after.trim_start_matches(char::is_alphabetic);
-            let unit = after.strip_suffix(rest).unwrap_or(after);
+            let unit = after.trim_suffix(rest);
             let (_, unit_ms) = units
                 .find(|(name, _)| *name == unit)
                 .ok_or_else(String::new)?;
