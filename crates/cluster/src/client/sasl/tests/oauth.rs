@@ -6,12 +6,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use sizegate_config::{ClientCredentials, Secret, TokenSource};
 use sizegate_net::deadline_in;
+use sizegate_test_support::HANG_TIMEOUT;
 
 use super::Server;
 use crate::client::sasl::client_credentials::request_token;
 use crate::client::sasl::token_cache::TokenCache;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns client credentials with a unique client id. Token caches outlive a test and ports are reused, so two tests with
 /// the same id could share a cached token.
