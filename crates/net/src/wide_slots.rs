@@ -11,6 +11,7 @@ mod distances;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use sizegate_config::describe_wide_slots;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -170,20 +171,19 @@ impl WideSlots {
 
     fn claim_for_distant(&self, stream: &Stream, round_trip: Duration) -> ReceiveWindow {
         let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() else {
-            let remedy = "raise the memory limit, which gives 3 slots from 128MiB on and one for each 64MiB, or set";
-            self.warn(
-                round_trip,
-                &format!("none of the {} wide slots is free", self.count),
-                remedy,
-            );
+            self.warning.call_once(|| {
+                let cause = format!("none of the {} wide slots is free", self.count);
+                let slots = describe_wide_slots();
+                let remedy = format!("raise the memory limit, which gives {slots}, or set");
+                self.warn(round_trip, &cause, &remedy);
+            });
             return ReceiveWindow::Narrow;
         };
         let Some(window) = self.widen(stream, permit) else {
-            self.warn(
-                round_trip,
-                "this kernel cannot give a socket a wide slot",
-                "use Linux 5.14 or later, or set",
-            );
+            self.warning.call_once(|| {
+                let cause = "this kernel cannot give a socket a wide slot";
+                self.warn(round_trip, cause, "use Linux 5.14 or later, or set");
+            });
             return ReceiveWindow::Fixed;
         };
         window
@@ -201,14 +201,12 @@ impl WideSlots {
     }
 
     fn warn(&self, round_trip: Duration, cause: &str, remedy: &str) {
-        self.warning.call_once(|| {
-            tracing::warn!(
-                "a round trip to a broker takes {} ms and {cause}, so a consumer's connection can reach only about {:.1} MB/s: \
-                 {remedy} memory.socket_buffer (see docs/performance.md#socket-buffers)",
-                round_trip.as_millis(),
-                self.narrow_bytes_per_second(round_trip) / 1e6
-            );
-        });
+        tracing::warn!(
+            "a round trip to a broker takes {} ms and {cause}, so a consumer's connection can reach only about {:.1} MB/s: \
+             {remedy} memory.socket_buffer (see docs/performance.md#socket-buffers)",
+            round_trip.as_millis(),
+            self.narrow_bytes_per_second(round_trip) / 1e6
+        );
     }
 }
 

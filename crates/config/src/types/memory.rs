@@ -55,6 +55,15 @@ const BACKLOGGED_SYSTEM_BYTES: u64 = 5 * MIB;
 /// The container's limit when the process started. The pools are not resized, so this is the one in effect.
 static CONTAINER_BYTES: LazyLock<Option<u64>> = LazyLock::new(cgroup::limit_bytes);
 
+/// Describes how many wide slots a memory limit provides, for messages that advise raising it.
+pub fn describe_wide_slots() -> String {
+    format!(
+        "{MIN_WIDE_SLOTS} slots from {} on and one for each {}",
+        size_text(SIDECAR_BYTES),
+        size_text(LIMIT_PER_SLOT_BYTES)
+    )
+}
+
 /// The `memory.socket_buffer` setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SocketBuffer {
@@ -347,6 +356,14 @@ mod tests {
             let plan = plan(&format!("memory: {{socket_buffer: {setting}}}"), limit_mib);
             assert_eq!(plan.wide_slots, expected, "{setting} {limit_mib:?}");
         }
+    }
+
+    #[test]
+    fn the_description_of_wide_slots_names_both_sizes() {
+        assert_eq!(
+            describe_wide_slots(),
+            "3 slots from 128MiB on and one for each 64MiB"
+        );
     }
 
     #[test]
