@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::deadline::deadline_in;
 
-/// The time within which an answer lets the window grow.
+/// The time within which an answer raises the limit.
 const QUICK_ANSWER: Duration = Duration::from_secs(2);
 
-/// The sizes of a window, in bytes or in requests.
+/// The bounds of a [`ConcurrencyLimit`], in bytes or in requests.
 #[derive(Debug, Clone, Copy)]
 pub struct ConcurrencyBounds {
     /// The size that admits one request at a time. Every request counts for at least this much.
@@ -32,7 +32,7 @@ pub struct ConcurrencyBounds {
 /// The amount of work that may be in flight.
 #[derive(Debug)]
 pub struct ConcurrencyLimit {
-    sizes: ConcurrencyBounds,
+    bounds: ConcurrencyBounds,
     state: Mutex<State>,
     /// Held by the next request to be admitted.
     turn: tokio::sync::Mutex<()>,
@@ -50,10 +50,10 @@ struct State {
     is_down: bool,
 }
 
-/// A request's share of a window. Its holder must be polled, and must not wait for another permit of the same window.
+/// A request's share of a limit. Its holder must be polled, and must not wait for another permit of the same limit.
 #[derive(Debug)]
 pub struct Permit<'a> {
-    window: &'a ConcurrencyLimit,
+    limit: &'a ConcurrencyLimit,
     amount: u64,
     /// The request's number, if nothing else was in flight when it began.
     first_of: Option<u64>,
@@ -61,12 +61,12 @@ pub struct Permit<'a> {
 }
 
 impl ConcurrencyLimit {
-    /// Creates a window of the first size.
-    pub fn new(sizes: ConcurrencyBounds) -> Self {
+    /// Creates a limit that starts at `bounds.first`.
+    pub fn new(bounds: ConcurrencyBounds) -> Self {
         Self {
-            sizes,
+            bounds,
             state: Mutex::new(State {
-                size: sizes.first,
+                size: bounds.first,
                 in_flight: 0,
                 admitted: 0,
                 resumes_at: Instant::now(),
@@ -95,7 +95,7 @@ impl ConcurrencyLimit {
             let resumes_at = self.state.lock().resumes_at;
             if resumes_at > Instant::now() {
                 sleep_until(resumes_at).await;
-            } else if let Some(permit) = self.admit(amount.max(self.sizes.smallest)) {
+            } else if let Some(permit) = self.admit(amount.max(self.bounds.smallest)) {
                 return permit;
             } else {
                 released.await;
@@ -114,7 +114,7 @@ impl ConcurrencyLimit {
         state.in_flight = in_flight;
         state.admitted = state.admitted.wrapping_add(1);
         Some(Permit {
-            window: self,
+            limit: self,
             amount,
             first_of: is_first.then_some(state.admitted),
             began: Instant::now(),
@@ -126,7 +126,7 @@ impl Permit<'_> {
     /// Returns whether fewer requests cannot cure a failure of this one: it has been the only one in flight, or such a one has
     /// already failed for good.
     pub fn is_conclusive(&self) -> bool {
-        let state = self.window.state.lock();
+        let state = self.limit.state.lock();
         state.is_down || self.first_of == Some(state.admitted)
     }
 
@@ -135,47 +135,47 @@ impl Permit<'_> {
         self.began.elapsed()
     }
 
-    /// Reports an answer. A quick one lets the window grow, unless most of it is unused.
+    /// Reports an answer. A quick one raises the limit, unless most of the limit is unused.
     pub fn answered(self) {
         let amount = self.amount;
         self.answered_with(amount);
     }
 
     /// Like [`Self::answered`], for an answer of this size. A small one proves little about the
-    /// line, so the window grows by no more than that.
+    /// line, so the limit grows by no more than that.
     pub fn answered_with(self, amount: u64) {
-        let mut state = self.window.state.lock();
+        let mut state = self.limit.state.lock();
         state.is_down = false;
         if self.elapsed() < QUICK_ANSWER && state.in_flight >= state.size / 4 {
             let growth = amount.min(self.amount).min(state.size);
             let size = state.size.saturating_add(growth);
-            state.size = size.min(self.window.sizes.largest);
+            state.size = size.min(self.limit.bounds.largest);
         }
     }
 
     /// Reports that the peer wants less: halves the amount in flight, and admits nothing for `pause`.
     pub fn throttled(&self, pause: Duration) {
-        let mut state = self.window.state.lock();
-        state.size = (state.size.min(state.in_flight) / 2).max(self.window.sizes.smallest);
+        let mut state = self.limit.state.lock();
+        state.size = (state.size.min(state.in_flight) / 2).max(self.limit.bounds.smallest);
         state.resumes_at = state.resumes_at.max(deadline_in(pause));
     }
 
     /// Reports that the peer has not answered.
     pub fn timed_out(&self) {
-        self.window.state.lock().size = self.window.sizes.smallest;
+        self.limit.state.lock().size = self.limit.bounds.smallest;
     }
 
     /// Reports that a [conclusive](Self::is_conclusive) request has failed for good.
     pub fn gave_up(self) {
-        self.window.state.lock().is_down = true;
+        self.limit.state.lock().is_down = true;
     }
 }
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        let mut state = self.window.state.lock();
+        let mut state = self.limit.state.lock();
         state.in_flight = state.in_flight.saturating_sub(self.amount);
-        self.window.released.notify_waiters();
+        self.limit.released.notify_waiters();
     }
 }
 
@@ -186,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    fn window() -> ConcurrencyLimit {
+    fn limit() -> ConcurrencyLimit {
         ConcurrencyLimit::new(ConcurrencyBounds {
             smallest: 1,
             first: 4,
@@ -194,60 +194,60 @@ mod tests {
         })
     }
 
-    fn fill(window: &ConcurrencyLimit) -> Vec<Permit<'_>> {
-        let permits = std::iter::from_fn(|| window.acquire(1).now_or_never());
+    fn fill(limit: &ConcurrencyLimit) -> Vec<Permit<'_>> {
+        let permits = std::iter::from_fn(|| limit.acquire(1).now_or_never());
         permits.take(50).collect()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn quick_answers_grow_the_window_up_to_its_bound_and_slow_ones_do_not() {
-        let window = window();
-        let slow = fill(&window);
+    async fn quick_answers_raise_the_limit_up_to_its_bound_and_slow_ones_do_not() {
+        let limit = limit();
+        let slow = fill(&limit);
         sleep(QUICK_ANSWER).await;
         slow.into_iter().for_each(Permit::answered);
         for size in [4, 8, 12, 12] {
-            let mut quick = fill(&window);
+            let mut quick = fill(&limit);
             assert_eq!(quick.len(), size);
             for _ in 0..size {
                 quick.remove(0).answered();
-                quick.extend(window.acquire(1).now_or_never());
+                quick.extend(limit.acquire(1).now_or_never());
             }
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_window_grows_by_the_size_of_an_answer_and_not_of_its_request() {
-        let window = window();
+    async fn the_limit_grows_by_the_size_of_an_answer_and_not_of_its_request() {
+        let limit = limit();
         for (answer, size) in [(0, 4), (1, 5), (100, 8)] {
-            window.acquire(3).await.answered_with(answer);
-            assert_eq!(window.size(), size);
+            limit.acquire(3).await.answered_with(answer);
+            assert_eq!(limit.size(), size);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_throttled_answer_halves_the_window_and_is_waited_out() {
-        let window = window();
+    async fn a_throttled_answer_halves_the_limit_and_is_waited_out() {
+        let limit = limit();
         let started = Instant::now();
-        fill(&window)[0].throttled(Duration::from_secs(40));
-        assert!(fill(&window).is_empty());
-        drop(window.acquire(1).await);
+        fill(&limit)[0].throttled(Duration::from_secs(40));
+        assert!(fill(&limit).is_empty());
+        drop(limit.acquire(1).await);
         assert_eq!(started.elapsed(), Duration::from_secs(40));
-        assert_eq!(fill(&window).len(), 2);
+        assert_eq!(fill(&limit).len(), 2);
     }
 
     #[tokio::test(start_paused = true)]
     async fn after_a_timeout_one_request_goes_alone_and_nobody_waits_once_it_has_failed() {
-        let window = window();
-        let permits = fill(&window);
+        let limit = limit();
+        let permits = fill(&limit);
         assert!(!permits.iter().any(Permit::is_conclusive));
         permits[0].timed_out();
         drop(permits);
-        let alone = window.acquire(1_000).await;
-        assert!(fill(&window).is_empty() && alone.is_conclusive());
+        let alone = limit.acquire(1_000).await;
+        assert!(fill(&limit).is_empty() && alone.is_conclusive());
         alone.gave_up();
-        let mut permits = fill(&window);
+        let mut permits = fill(&limit);
         assert!(permits.len() == 50 && permits.iter().all(Permit::is_conclusive));
         permits.remove(0).answered();
-        assert!(fill(&window).is_empty());
+        assert!(fill(&limit).is_empty());
     }
 }

@@ -17,7 +17,7 @@ use crate::transport::Attempt;
 /// The most requests that a command has in flight to one store.
 pub const MAX_COMMAND_REQUESTS: usize = 32;
 
-/// The sizes of a command's window for one store, in requests.
+/// The bounds of a command's concurrency limit for one store, in requests.
 pub(crate) const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
     smallest: 1,
     first: 8,
@@ -88,12 +88,12 @@ impl RetryPolicy {
         }
     }
 
-    /// Like [`Self::run`], within a window. The first attempt and those that had the store to
+    /// Like [`Self::run`], within a concurrency limit. The first attempt and those that had the store to
     /// themselves count, so that other requests cannot make the operation fail. Once the store has
     /// failed another operation in that way, all attempts count.
     pub(crate) async fn run_within<T, F>(
         &self,
-        window: &ConcurrencyLimit,
+        limit: &ConcurrencyLimit,
         bytes: usize,
         mut operation: impl FnMut() -> F,
     ) -> Result<T, Failure>
@@ -104,7 +104,7 @@ impl RetryPolicy {
         let mut backoff = Backoff::new(self.first_pause, self.longest_pause);
         let mut attempts = 0_u32;
         let mut counted = 0_u32;
-        let mut permit = window.acquire(1).await;
+        let mut permit = limit.acquire(1).await;
         loop {
             let failure = match self.attempt(bytes, operation()).await {
                 Err(failure) if failure.class == FailureClass::Transient => failure,
@@ -128,7 +128,7 @@ impl RetryPolicy {
                 pause = backoff.next_delay();
             }
             let is_last =
-                counted >= self.attempts || (window.is_down() && attempts >= self.attempts);
+                counted >= self.attempts || (limit.is_down() && attempts >= self.attempts);
             if is_conclusive && is_last {
                 permit.gave_up();
                 return Err(failure);
@@ -140,13 +140,13 @@ impl RetryPolicy {
             drop(permit);
             sleep(pause).await;
             // Operations that keep failing would otherwise overlap forever.
-            let needs_whole_window = attempts.saturating_add(1) >= self.attempts;
-            let amount = if needs_whole_window {
+            let needs_whole_limit = attempts.saturating_add(1) >= self.attempts;
+            let amount = if needs_whole_limit {
                 CONCURRENCY_BOUNDS.largest
             } else {
                 1
             };
-            permit = window.acquire(amount).await;
+            permit = limit.acquire(amount).await;
         }
     }
 
@@ -176,7 +176,7 @@ mod tests {
 
     /// Requests 400 objects from a store that is 2 ms away, and returns those that have failed.
     async fn request_all(is_refused: impl Fn(u32) -> bool) -> Vec<u32> {
-        let window = ConcurrencyLimit::new(CONCURRENCY_BOUNDS);
+        let limit = ConcurrencyLimit::new(CONCURRENCY_BOUNDS);
         let policy = RetryPolicy::default();
         let request = async |object| {
             let attempt = || async {
@@ -187,7 +187,7 @@ mod tests {
                 }
                 Ok(())
             };
-            let result = policy.run_within(&window, 0, attempt).await;
+            let result = policy.run_within(&limit, 0, attempt).await;
             result.err().map(|_| object)
         };
         let requests = stream::iter(0..400).map(request);

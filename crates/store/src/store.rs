@@ -37,8 +37,8 @@ pub struct Store {
     /// The directory of a store in the file system.
     pub(crate) directory: Option<PathBuf>,
     pub(crate) retry_policy: RetryPolicy,
-    /// The window of a command, which all clones share.
-    window: Option<Arc<ConcurrencyLimit>>,
+    /// The concurrency limit of a command, which all clones share.
+    concurrency: Option<Arc<ConcurrencyLimit>>,
 }
 
 /// The part of a store that a reload replaces.
@@ -100,7 +100,7 @@ impl Store {
             folder,
             directory: None,
             retry_policy: RetryPolicy::default(),
-            window: None,
+            concurrency: None,
         }
     }
 
@@ -133,7 +133,7 @@ impl Store {
 
     /// Returns the store for a command, whose concurrent operations adapt to what the store can take. All of them must be polled.
     pub fn with_window(mut self) -> Self {
-        self.window = Some(Arc::new(ConcurrencyLimit::new(CONCURRENCY_BOUNDS)));
+        self.concurrency = Some(Arc::new(ConcurrencyLimit::new(CONCURRENCY_BOUNDS)));
         self
     }
 
@@ -146,9 +146,9 @@ impl Store {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        match &self.window {
-            // The box keeps the futures of the proxy, which has no window, small.
-            Some(window) => Box::pin(self.retry_policy.run_within(window, bytes, operation)).await,
+        match &self.concurrency {
+            // Boxing keeps the proxy's futures small. The proxy has no concurrency limit.
+            Some(limit) => Box::pin(self.retry_policy.run_within(limit, bytes, operation)).await,
             None => self.retry_policy.run(bytes, operation).await,
         }
     }

@@ -91,7 +91,7 @@ impl Service for Fetches {
         if is_first {
             let part_bytes = self
                 .links
-                .window
+                .concurrency
                 .size()
                 .div_ceil(Self::MAX_IN_FLIGHT as u64);
             room_bytes = question.max_bytes.max(part_bytes as u32);

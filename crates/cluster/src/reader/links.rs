@@ -15,7 +15,7 @@ use crate::client::link::Link;
 use crate::control_plane::ControlPlane;
 use crate::timeouts::OPEN_TIMEOUT;
 
-/// The sizes of the window, in bytes. It admits one request at its smallest, and eight at first.
+/// The bounds of the concurrency limit, in bytes. The smallest limit admits one request, and the initial one eight.
 pub(super) const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
     smallest: 512 << 10,
     first: 4 << 20,
@@ -24,10 +24,10 @@ pub(super) const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
 /// The maximum number of unused connections that stay open, to all brokers together.
 const MAX_IDLE_LINKS: usize = 128;
 
-/// The means to reach the brokers, and the window that paces all requests to them.
+/// The pool of connections to the brokers, and the concurrency limit for all requests to them.
 pub(super) struct Links {
     pub(super) control_plane: Arc<ControlPlane>,
-    pub(super) window: ConcurrencyLimit,
+    pub(super) concurrency: ConcurrencyLimit,
     /// The unused links, least recently used first.
     idle: Mutex<VecDeque<Link>>,
 }
@@ -52,7 +52,7 @@ impl Links {
     pub(super) fn new(control_plane: Arc<ControlPlane>) -> Self {
         Self {
             control_plane,
-            window: ConcurrencyLimit::new(CONCURRENCY_BOUNDS),
+            concurrency: ConcurrencyLimit::new(CONCURRENCY_BOUNDS),
             idle: Mutex::default(),
         }
     }

@@ -1,4 +1,4 @@
-//! Divides a reader's share of the window among the leaders of its next partitions.
+//! Divides a reader's share of the concurrency limit among the leaders of its next partitions.
 //!
 //! A broker fills a response in the order of the request, so later partitions get the room that the current one leaves. Each
 //! leader has an equal part for them, and is asked again once half of that is free.

@@ -223,8 +223,8 @@ impl<S: Service> Sender<S> {
         let last_asked_at = entries.iter().map(|entry| entry.asked_at).max();
         let parts = entries.into_iter().map(|it| (it.question, it.reply));
         let (questions, replies): (Vec<_>, Vec<_>) = parts.unzip();
-        let window = &self.links.window;
-        let permit = window.acquire(S::fetch_bytes(&group).into()).await;
+        let concurrency = &self.links.concurrency;
+        let permit = concurrency.acquire(S::fetch_bytes(&group).into()).await;
         if replies.iter().all(oneshot::Sender::is_closed) {
             return;
         }
@@ -304,7 +304,7 @@ fn fail_all<A>(replies: Vec<oneshot::Sender<Result<A, Failure>>>, failure: &Fail
     }
 }
 
-/// Reports a failure to the window. A lost connection counts as a timeout, because a broker can
+/// Reports a failure to the concurrency limit. A lost connection counts as a timeout, because a broker can
 /// limit their number.
 fn settle_failure(permit: Permit<'_>, error: CallError, is_own: bool) -> Failure {
     let mut is_conclusive = is_own;

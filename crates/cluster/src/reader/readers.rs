@@ -1,7 +1,7 @@
 //! Shares requests, connections and memory among the readers of one command.
 //!
 //! Invariants:
-//! * A reader needs a turn to fetch. Those that have one divide the window's size among themselves,
+//! * A reader needs a turn to fetch. Those that have one divide the concurrency limit among themselves,
 //!   and each holds at most twice its share. A share has room for one ordinary batch.
 //! * Only one of them holds a response that exceeds both its share and an ordinary batch, and only
 //!   one a decompressed batch.
@@ -123,7 +123,7 @@ impl Readers {
     /// Returns the bytes that a reader with a turn may request.
     pub(super) fn share_bytes(&self) -> u32 {
         let readers = self.0.turns.taken();
-        let share = self.0.links.window.size().checked_div(readers as u64);
+        let share = self.0.links.concurrency.size().checked_div(readers as u64);
         share.unwrap_or(0).max(CONCURRENCY_BOUNDS.smallest) as u32
     }
 
