@@ -1,11 +1,13 @@
-//! Limits the requests that a command has in flight to what its peer and the line can take.
+//! Limits the requests that a command has in flight to what its peer and the network can handle.
 //!
-//! Concurrency is only an optimisation, so whatever finishes one request at a time must finish. A [`ConcurrencyLimit`] starts small, and
-//! doubles with each round of quick answers. A throttled answer halves it, and a timeout resets it to the smallest.
+//! Concurrency is only an optimisation: any work that succeeds with one request at a time must also succeed here.
+//! A [`ConcurrencyLimit`] starts small, and doubles with each round of quick answers. A throttled answer halves it, and a
+//! timeout resets it to the minimum.
 //!
 //! Invariants:
-//! * Requests are admitted in their order, and one is admitted whatever its size if none is in flight.
-//! * Once a single request has failed for good, none waits until the peer answers again. Otherwise each would time out in turn.
+//! * Requests are admitted in order. If none is in flight, the next one is admitted regardless of its size.
+//! * Once a request that ran alone has failed permanently, the limit is suspended until the peer answers again. Otherwise,
+//!   each waiting request would time out in turn.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::deadline::deadline_in;
 
-/// The time within which an answer raises the limit.
+/// An answer raises the limit only if it arrives within this time.
 const QUICK_ANSWER: Duration = Duration::from_secs(2);
 
 /// The bounds of a [`ConcurrencyLimit`], in bytes or in requests.
@@ -23,9 +25,9 @@ const QUICK_ANSWER: Duration = Duration::from_secs(2);
 pub struct ConcurrencyBounds {
     /// The size that admits one request at a time. Every request counts for at least this much.
     pub smallest: u64,
-    /// The size at the start.
+    /// The initial size.
     pub first: u64,
-    /// The size at which growth ends.
+    /// The maximum size.
     pub largest: u64,
 }
 
@@ -43,7 +45,7 @@ pub struct ConcurrencyLimit {
 struct State {
     size: u64,
     in_flight: u64,
-    /// The number of requests so far.
+    /// The number of requests that have been admitted so far.
     admitted: u64,
     /// The end of the pause that the peer has asked for.
     resumes_at: Instant,
@@ -56,7 +58,7 @@ pub struct Permit<'a> {
     limit: &'a ConcurrencyLimit,
     amount: u64,
     /// The request's number, if nothing else was in flight when it began.
-    first_of: Option<u64>,
+    number_if_alone: Option<u64>,
     began: Instant,
 }
 
@@ -82,7 +84,7 @@ impl ConcurrencyLimit {
         self.state.lock().size
     }
 
-    /// Returns whether a single request has failed for good, and none has been answered since.
+    /// Returns whether a request that ran alone has failed permanently, and none has been answered since.
     pub fn is_down(&self) -> bool {
         self.state.lock().is_down
     }
@@ -116,18 +118,18 @@ impl ConcurrencyLimit {
         Some(Permit {
             limit: self,
             amount,
-            first_of: is_first.then_some(state.admitted),
+            number_if_alone: is_first.then_some(state.admitted),
             began: Instant::now(),
         })
     }
 }
 
 impl Permit<'_> {
-    /// Returns whether fewer requests cannot cure a failure of this one: it has been the only one in flight, or such a one has
-    /// already failed for good.
+    /// Returns whether less concurrency would not help this request: it ran alone, or another request that ran alone has
+    /// already failed permanently.
     pub fn is_conclusive(&self) -> bool {
         let state = self.limit.state.lock();
-        state.is_down || self.first_of == Some(state.admitted)
+        state.is_down || self.number_if_alone == Some(state.admitted)
     }
 
     /// Returns the time since the request was admitted.
@@ -141,8 +143,8 @@ impl Permit<'_> {
         self.answered_with(amount);
     }
 
-    /// Like [`Self::answered`], for an answer of this size. A small one proves little about the
-    /// line, so the limit grows by no more than that.
+    /// Like [`Self::answered`], for an answer of this size. A small answer says little about the
+    /// network, so the limit grows by at most `amount`.
     pub fn answered_with(self, amount: u64) {
         let mut state = self.limit.state.lock();
         state.is_down = false;
@@ -153,7 +155,7 @@ impl Permit<'_> {
         }
     }
 
-    /// Reports that the peer wants less: halves the amount in flight, and admits nothing for `pause`.
+    /// Reports that the peer has throttled this request. Halves the amount that may be in flight, and admits nothing for `pause`.
     pub fn throttled(&self, pause: Duration) {
         let mut state = self.limit.state.lock();
         state.size = (state.size.min(state.in_flight) / 2).max(self.limit.bounds.smallest);
@@ -165,7 +167,7 @@ impl Permit<'_> {
         self.limit.state.lock().size = self.limit.bounds.smallest;
     }
 
-    /// Reports that a [conclusive](Self::is_conclusive) request has failed for good.
+    /// Reports that a [conclusive](Self::is_conclusive) request has failed permanently.
     pub fn gave_up(self) {
         self.limit.state.lock().is_down = true;
     }

@@ -24,7 +24,7 @@ use crate::tcp::{TcpListener, TcpStream};
 #[cfg(any(target_os = "linux", feature = "simulation"))]
 const MIN_UNSENT_BYTES: u32 = 64 * 1024;
 
-/// The most that a widened receive buffer holds.
+/// The maximum size of a widened receive buffer.
 pub(crate) const MAX_WIDE_BYTES: usize = sizegate_config::WIDE_SOCKET_BYTES as usize;
 
 /// The length of a listener's queue of connections. The kernel reduces it to `net.core.somaxconn`.
@@ -81,7 +81,7 @@ pub(crate) async fn connect(
     Ok(stream)
 }
 
-/// Returns the shortest round trip that a connection has measured, if the system tells.
+/// Returns the shortest round trip that a connection has measured, if the system reports it.
 pub(crate) fn least_round_trip(tcp: &TcpStream) -> Option<Duration> {
     #[cfg(feature = "simulation")]
     if let Some(socket) = tcp.simulated() {
@@ -90,7 +90,7 @@ pub(crate) fn least_round_trip(tcp: &TcpStream) -> Option<Duration> {
     linux::least_round_trip(crate::tcp::kernel(tcp)?)
 }
 
-/// Grows a receive buffer of `narrow_bytes` so that it holds at most `max_bytes`. Returns the most that it can now hold, or
+/// Grows a receive buffer of `narrow_bytes` so that it holds at most `max_bytes`. Returns its new maximum size, or
 /// `None` if it stays narrow.
 pub(crate) fn widen(tcp: &TcpStream, narrow_bytes: u64, max_bytes: usize) -> Option<usize> {
     #[cfg(feature = "simulation")]

@@ -1,9 +1,11 @@
 //! Gives a few consumers' connections a large receive buffer, while all others keep their bounded one.
 //!
+//! A large buffer is called wide, a bounded one narrow, and a slot is the permission to have a wide one.
+//!
 //! A connection to a distant broker takes a slot with its first large response. A near one takes a slot only after its narrow
 //! buffer has limited its rate, and only if no broker is distant, because a distant connection gains far more from it.
 //!
-//! Invariant: a connection keeps its slot until it is dropped. A window that has been offered cannot be withdrawn, so a socket
+//! Invariant: a connection keeps its slot until it is dropped. TCP cannot withdraw a window that it has offered, so a socket
 //! that was narrowed again would drop packets, and stall for up to half a minute.
 
 mod distances;
@@ -23,11 +25,11 @@ use crate::stream::Stream;
 
 /// The round trip below which a connection needs no slot, as on loopback: a narrow buffer then carries over 700 MB/s.
 const MIN_ROUND_TRIP: Duration = Duration::from_micros(250);
-/// The least size of the large responses over which a near connection's rate is measured.
+/// The minimum total size of the large responses over which a near connection's rate is measured.
 const SAMPLE_BYTES: u64 = 6 << 20;
-/// The least number of those responses. A Java consumer requests its second response before it has processed the first.
+/// The minimum number of those responses. A Java consumer requests its second response before it has processed the first.
 const SAMPLE_RESPONSES: u32 = 2;
-/// The part of a narrow buffer that one round trip carries, as measured in `benches/README.md`.
+/// The fraction of a narrow buffer that one round trip carries, as measured in `benches/README.md`.
 const WINDOW_SHARE: f64 = 0.85;
 
 /// The slots of a process.
@@ -69,7 +71,7 @@ impl Sample {
 }
 
 impl ReceiveWindow {
-    /// Returns the most that the buffer holds, if it is wide.
+    /// Returns the buffer's maximum size, if it is wide.
     pub const fn wide_bytes(&self) -> Option<usize> {
         match self {
             Self::Wide(bytes, _) => Some(*bytes),
@@ -130,7 +132,8 @@ impl WideSlots {
         }
     }
 
-    /// Returns the next state of a narrow socket, whose complete `sample` is followed by a response of `response_bytes`.
+    /// Returns the next state of a narrow socket that is about to read a response of `response_bytes`. `sample` is the
+    /// completed measurement of its rate, if there is one.
     #[cold]
     fn decide(
         &self,
@@ -163,7 +166,8 @@ impl WideSlots {
         })
     }
 
-    /// Returns whether the round trips that a narrow buffer needs for a sample explain at least half of its time.
+    /// Returns whether the narrow buffer has limited the rate: the round trips that it needs for the sample's bytes account
+    /// for at least half of the elapsed time.
     fn has_buffer_limited(&self, sample: Sample, round_trip: Duration) -> bool {
         let min_seconds = to_f64(sample.bytes) / self.narrow_bytes_per_second(round_trip);
         sample.since.elapsed().as_secs_f64() <= 2.0 * min_seconds

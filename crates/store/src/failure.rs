@@ -62,7 +62,7 @@ impl Failure {
         StoreCode::parse(&self.code)
     }
 
-    /// Describes the failure for readers who may not see the log. A request's URL could be signed, so each is left out.
+    /// Describes the failure for readers who may not see the log. URLs are omitted, because they may be signed.
     pub fn without_urls(&self) -> String {
         let text = self.to_string();
         Vec::from_iter(text.split(' ').filter(|word| !word.contains("://"))).join(" ")

@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::system;
 use crate::transport::Attempt;
 
-/// The most requests that a command has in flight to one store.
+/// The maximum number of requests that a command has in flight to one store.
 pub const MAX_COMMAND_REQUESTS: usize = 32;
 
 /// The bounds of a command's concurrency limit for one store, in requests.
@@ -88,9 +88,9 @@ impl RetryPolicy {
         }
     }
 
-    /// Like [`Self::run`], within a concurrency limit. The first attempt and those that had the store to
-    /// themselves count, so that other requests cannot make the operation fail. Once the store has
-    /// failed another operation in that way, all attempts count.
+    /// Like [`Self::run`], within a concurrency limit. Only the first attempt and those that ran alone count
+    /// towards `attempts`, so that concurrent requests cannot make the operation fail. Once another operation has used up its
+    /// attempts in that way, all attempts count until the store answers again.
     pub(crate) async fn run_within<T, F>(
         &self,
         limit: &ConcurrencyLimit,
@@ -100,7 +100,7 @@ impl RetryPolicy {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        // Without jitter, the pauses outlast a store that counts its requests by the second.
+        // There is no jitter, so that the pauses are long enough for a store's per-second rate limit to reset.
         let mut backoff = Backoff::new(self.first_pause, self.longest_pause);
         let mut attempts = 0_u32;
         let mut counted = 0_u32;
@@ -118,7 +118,7 @@ impl RetryPolicy {
             if failure == Failure::timeout() {
                 permit.timed_out();
             } else if is_first {
-                // A repeated failure may concern only this object.
+                // Only the first failure lowers the limit, because a repeated one may affect only this object.
                 permit.throttled(Duration::ZERO);
             }
             let is_conclusive = permit.is_conclusive();
@@ -139,7 +139,7 @@ impl RetryPolicy {
             }
             drop(permit);
             sleep(pause).await;
-            // Operations that keep failing would otherwise overlap forever.
+            // The last attempts take the whole limit to run alone. Operations that keep failing would otherwise overlap forever.
             let needs_whole_limit = attempts.saturating_add(1) >= self.attempts;
             let amount = if needs_whole_limit {
                 CONCURRENCY_BOUNDS.largest
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_store_that_counts_its_requests_by_the_second_fails_no_operation() {
+    async fn a_per_second_rate_limit_fails_no_operation() {
         let started = Instant::now();
         let second = Cell::new(0);
         let requests = Cell::new(0);

@@ -131,7 +131,8 @@ impl Store {
         self
     }
 
-    /// Returns the store for a command, whose concurrent operations adapt to what the store can take. All of them must be polled.
+    /// Adds a concurrency limit for a command, which adapts to the store's capacity. Every operation that has been started
+    /// must be polled, because it may hold a permit.
     pub fn with_window(mut self) -> Self {
         self.concurrency = Some(Arc::new(ConcurrencyLimit::new(CONCURRENCY_BOUNDS)));
         self

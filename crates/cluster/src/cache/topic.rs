@@ -34,10 +34,10 @@ pub struct Topic {
     is_from_clients: AtomicBool,
     seen_at: AtomicInstant,
     read_at: AtomicInstant,
-    /// The parts of a [`SettingsLookup`], which take less room separately.
+    /// With `is_denied`, the content of a [`SettingsLookup`]. Two separate fields take less memory.
     last_read: Mutex<Option<Arc<TopicSettings>>>,
     is_denied: AtomicBool,
-    /// A copy of the settings that each batch reads.
+    /// A copy of the settings that are read for every batch.
     batch_configs: BatchConfigs,
 }
 
@@ -64,7 +64,7 @@ impl Topic {
         Some(self.partitions.load(Relaxed)).filter(|count| *count >= 0)
     }
 
-    /// Returns the batch size limit at the broker that was read last, and its source.
+    /// Returns the batch size limit and its source, as reported by the broker that was asked last.
     ///
     /// Returns `None` if the limit has not been read or may not be read. Call `Cluster::read_limits` before refusing a
     /// batch: this value may be stale, and the leader may have a different default.

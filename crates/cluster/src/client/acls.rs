@@ -25,7 +25,7 @@ pub(crate) enum Listing {
     Listed(Vec<HostAcl>),
     NoAuthorizer,
     /// sizegate's login lacks Describe on the cluster.
-    Hidden,
+    Forbidden,
     /// The request has failed with this error, for example because the authorizer cannot list ACLs.
     Failed(String),
 }
@@ -42,7 +42,7 @@ pub(crate) async fn list(link: &mut Link, permission_type: i8) -> Listing {
         .with_permission_type(permission_type);
     match link.call(&request, deadline_in(REQUEST_TIMEOUT)).await {
         Ok(response) => match response.error_code {
-            CLUSTER_AUTHORIZATION_FAILED => Listing::Hidden,
+            CLUSTER_AUTHORIZATION_FAILED => Listing::Forbidden,
             SECURITY_DISABLED => Listing::NoAuthorizer,
             code => failure_name(code)
                 .map_or_else(|| Listing::Listed(by_host(&response)), Listing::Failed),
@@ -58,7 +58,8 @@ pub(crate) fn network(host: &str) -> Option<IpNet> {
     host.parse().ok().or_else(address)
 }
 
-/// Leaves out the ACLs for every host (`*`, `0.0.0.0/0` and `::/0`), which brokers apply to sizegate's clients too.
+/// Returns the ACLs that name specific hosts. Those for every host (`*`, `0.0.0.0/0` and `::/0`) are omitted, because brokers
+/// apply them to sizegate's clients too.
 fn by_host(response: &DescribeAclsResponse) -> Vec<HostAcl> {
     let is_every_host =
         |host: &str| host == "*" || network(host).is_some_and(|network| network.prefix_len() == 0);

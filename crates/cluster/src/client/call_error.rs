@@ -104,11 +104,11 @@ fn join_errors(errors: &[CallError]) -> String {
     texts.join("; ")
 }
 
-/// The limits for which a broker closes a new connection without a word.
+/// The hint about the limits above which a broker silently closes a new connection.
 const LIMITS_HINT: &str = " (a broker also closes new connections above its max.connections.per.ip \
                            or the quota connection_creation_rate)";
 
-/// Returns the hint for a connection that has ended at this request, if it is the first one.
+/// Returns [`LIMITS_HINT`] if the connection ended at its first request, and otherwise an empty string.
 const fn limits_hint(api: ApiKey) -> &'static str {
     match api {
         ApiKey::ApiVersions => LIMITS_HINT,

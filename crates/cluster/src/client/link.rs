@@ -182,7 +182,7 @@ impl Link {
         self.metadata(&request, deadline).await
     }
 
-    /// Returns the id of the broker's cluster. Asks for it only if no response has had it yet.
+    /// Returns the id of the broker's cluster. Sends a Metadata request only if this link has had no such response yet.
     pub(crate) async fn cluster_id(
         &mut self,
         deadline: Instant,

@@ -74,7 +74,8 @@ pub(crate) const BROKER: Table<BrokerFacts> = Table(&[
     ("fetch.max.bytes", |broker, config| {
         broker.fetch_max_bytes = setting(config, number)
     }),
-    // A topic's synonyms lack these defaults unless they are set in milliseconds. The finest unit that is set applies.
+    // A topic's synonyms include these defaults only if they are set in milliseconds. Later rows override earlier ones, so the
+    // smallest unit that is set applies.
     ("log.retention.hours", |broker, config| {
         set_time(&mut broker.default_retention.retention_ms, config, HOUR_MS)
     }),
@@ -115,7 +116,7 @@ impl<Facts> Table<Facts> {
     }
 }
 
-/// The settings of the topics in one response. Most topics have equal ones, and share a copy.
+/// The settings of the topics in one response. Most topics have identical settings, and share one copy.
 #[derive(Default)]
 pub(crate) struct SharedSettings(HashSet<Arc<TopicSettings>>);
 
@@ -136,7 +137,7 @@ impl SharedSettings {
     }
 }
 
-/// Replaces a time if the config has a value, which counts units of `unit_ms`.
+/// Overwrites `time_ms` if the config has a value. `unit_ms` is the length of the config's unit.
 fn set_time(
     time_ms: &mut Option<Setting<i64>>,
     config: &DescribeConfigsResourceResult,

@@ -26,14 +26,14 @@ impl Cluster {
         let servers = self.0.control_plane.bootstrap_servers(Source::ControlPlane);
         let servers = servers.iter();
         let ids = servers.map(async |server| Some((server.clone(), self.id_at(server).await?)));
-        // The proxy reads only the Deny ACLs, so they must be found even if the others exceed the size of a response.
+        // The proxy reads only the Deny ACLs, so they are listed separately, in case the Allow ACLs exceed the response limit.
         let (ids, denying, allowing) =
             tokio::join!(join_all(ids), self.list_acls(DENY), self.list_acls(ALLOW));
         facts.cluster_ids = ids.into_iter().flatten().collect();
         match denying {
             Listing::Listed(acls) => facts.host_acls = acls,
             Listing::NoAuthorizer => return,
-            Listing::Hidden => {
+            Listing::Forbidden => {
                 facts.omitted.push(
                     "whether an ACL names a client's host, which needs the Describe permission on the cluster. Without it, \
                      sizegate also serves the clients that such an ACL denies"
@@ -52,7 +52,7 @@ impl Cluster {
                 return;
             }
             Listing::NoAuthorizer => return,
-            Listing::Hidden => "CLUSTER_AUTHORIZATION_FAILED".to_owned(),
+            Listing::Forbidden => "CLUSTER_AUTHORIZATION_FAILED".to_owned(),
             Listing::Failed(error) => error,
         };
         facts.omitted.push(format!(

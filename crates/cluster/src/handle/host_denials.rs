@@ -35,7 +35,7 @@ impl Cluster {
     pub fn reload_host_denials(&self, config: &Config) {
         let control_plane = &self.0.control_plane;
         control_plane.host_denials.reload(config);
-        // Every session checks its client again, which may have been admitted while the ACLs were ignored.
+        // Every session checks its client again, because it may have been admitted while the ACLs were ignored.
         control_plane.topology.changed.send_replace(());
     }
 }

@@ -51,7 +51,7 @@ pub struct RecordLocation {
     pub partition: i32,
     /// The offset, or `None` if the broker only reported the record as a duplicate.
     pub offset: Option<i64>,
-    /// The time for which the broker reads no further request of this connection, because of a quota.
+    /// The time for which a quota makes the broker stop reading requests from this connection.
     pub throttle_time: Duration,
 }
 

@@ -4,7 +4,7 @@
 //! Invariants:
 //! * The position passes an offset only if its batch was returned or the broker reports it as deleted ([`Batches::deleted`]).
 //!   An empty response never ends a partition.
-//! * Reading ahead only adds batches. Any failure is ignored, and is met again when its partition is the current one.
+//! * Reading ahead only adds batches. Its failures are ignored, and recur when their partition becomes the current one.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -27,7 +27,7 @@ use super::{
     TopicReader,
 };
 
-/// The size of a batch that every reader may hold, whatever its share is: the brokers' default
+/// The size of a batch that every reader may hold, regardless of its share: the brokers' default
 /// limit.
 const ORDINARY_BATCH_BYTES: u32 = 1 << 20;
 
@@ -41,23 +41,23 @@ pub struct Batches<'a> {
     batch_bytes: Option<u32>,
     /// The size of the records that the latest round of requests has returned.
     round_bytes: u32,
-    company: Company,
-    /// Held from a response that is larger than a fetch until the next request.
+    sharing: Sharing,
+    /// The permit for a large batch, held from its response until the next request.
     large_batch: Option<OwnedSemaphorePermit>,
 }
 
-type Asked = Result<FetchAnswer, AttemptError>;
+type FetchResult = Result<FetchAnswer, AttemptError>;
 
-/// The number of topics that may share the next request. It falls whenever they leave no room for
-/// the current partition.
+/// The number of other topics that may share the next request. It is reduced whenever they leave no room
+/// for the current partition.
 #[derive(Clone, Copy)]
-enum Company {
+enum Sharing {
     Many,
     Few,
     Alone,
 }
 
-impl Company {
+impl Sharing {
     const fn fewer(self) -> Self {
         match self {
             Self::Many => Self::Few,
@@ -100,7 +100,7 @@ impl TopicReader {
             deleted: 0,
             batch_bytes: None,
             round_bytes: 0,
-            company: Company::Many,
+            sharing: Sharing::Many,
             large_batch: None,
         }
     }
@@ -122,12 +122,12 @@ impl Batches<'_> {
             let Range { start, end } = cursor.offsets;
             let position = (cursor.partition, start);
             if let Some((_, Outcome::Throttled)) = answered {
-                // The other readers use the same quota.
+                // The other readers use the same quota, so their progress also resets the timeout.
                 idle_since = idle_since.max(self.reader.readers.latest_records().at);
             }
             match answered.take().filter(|(asked, _)| *asked == position) {
                 None => idle_since = Instant::now(),
-                Some((_, answer)) if idle_since.elapsed() >= self.reader.patience => {
+                Some((_, answer)) if idle_since.elapsed() >= self.reader.stall_timeout => {
                     return Err(ReadError::Stuck {
                         place: self.reader.place(cursor.partition, Some(start)),
                         why: answer.describe_idle(end),
@@ -175,7 +175,7 @@ impl Batches<'_> {
                 Ok(answer) => match answer.fetched.partition(partition) {
                     fetched if fetched.error_code != 0 => AttemptError::Code(fetched.error_code),
                     fetched if fetched.is_left_out() && !answer.was_first => {
-                        self.company = self.company.fewer();
+                        self.sharing = self.sharing.fewer();
                         continue;
                     }
                     fetched => {
@@ -195,7 +195,7 @@ impl Batches<'_> {
                     self.skip_to_log_start(partition).await?;
                     return Ok(Outcome::OutOfRange);
                 }
-                // The batch may be another partition's.
+                // The oversized batch may belong to a later partition, so retry without those.
                 AttemptError::Call(it) if it.error.is_too_long() && self.is_reading_ahead() => {
                     self.stop_reading_ahead();
                 }
@@ -222,7 +222,7 @@ impl Batches<'_> {
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
             self.batch_bytes = Some(bytes);
             self.reader.readers.note_records(bytes);
-            self.company = Company::Many;
+            self.sharing = Sharing::Many;
         }
         if let Some(cursor) = self.cursors.front_mut() {
             cursor.buffered = batches;
@@ -243,16 +243,16 @@ impl Batches<'_> {
         }
     }
 
-    /// Asks one round of questions, and keeps what they have read ahead. Returns the answer for the
+    /// Asks one round of questions, and buffers the batches of later partitions. Returns the answer for the
     /// current partition.
-    async fn attempt(&mut self) -> Asked {
+    async fn attempt(&mut self) -> FetchResult {
         let reader = &*self.reader;
         let readers = &reader.readers;
         let batch_bytes = self
             .batch_bytes
             .unwrap_or_else(|| readers.latest_records().batch_bytes);
         let mut share_bytes = readers.share_bytes();
-        // A batch that exceeds its share needs a request of its own, and a broker has only a few.
+        // A batch that exceeds its share needs a request of its own, and each broker has only a few in flight.
         if batch_bytes <= ORDINARY_BATCH_BYTES {
             let next_batch_bytes = batch_bytes.saturating_add(batch_bytes / 16);
             share_bytes = share_bytes.max(next_batch_bytes.min(ORDINARY_BATCH_BYTES));
@@ -276,8 +276,13 @@ impl Batches<'_> {
     }
 
     /// Asks all questions at once. If the current partition has a large batch, the others' answers
-    /// are not awaited, because they may be queued behind a request that waits for its permission.
-    async fn ask_round(&self, own: &Fetch, others: &[Fetch], sizes: Sizes) -> (Asked, Vec<Asked>) {
+    /// are not awaited, because they may be queued behind a request that waits for the same permit.
+    async fn ask_round(
+        &self,
+        own: &Fetch,
+        others: &[Fetch],
+        sizes: Sizes,
+    ) -> (FetchResult, Vec<FetchResult>) {
         let ahead = Vec::from_iter(others.iter().map(|fetch| self.ask(fetch, sizes)));
         let mut ahead = pin!(maybe_done(join_all(ahead)));
         let answer = match select(pin!(self.ask(own, sizes)), ahead.as_mut()).await {
@@ -290,7 +295,7 @@ impl Batches<'_> {
         (answer, ahead.take_output().unwrap_or_default())
     }
 
-    /// Keeps what a question has read of later partitions. After a failure, they are not read ahead
+    /// Buffers the batches of later partitions from an answer. After a failure, they are not read ahead
     /// any more.
     fn keep_ahead(&mut self, fetch: &Fetch, answer: Option<&FetchAnswer>) {
         let bytes = answer.map_or(0, |answer| answer.fetched.records_bytes());
@@ -306,8 +311,8 @@ impl Batches<'_> {
                 None => cursor.ahead_bytes = Some(0),
                 Some(answer) if answer.large_batch.is_none() => {
                     let fetched = answer.fetched.partition(cursor.partition);
-                    // Asking again helps unless the partition had the whole response to itself.
-                    // Kafka's throttled responses are empty whatever the partition has.
+                    // A partition that was left out is requested again, unless it had the whole response to itself.
+                    // A throttled response proves nothing, because Kafka always leaves it empty.
                     let had_all_room = nth == 0 && answer.was_first && !answer.is_throttled;
                     if had_all_room || !fetched.is_left_out() {
                         cursor.keep_ahead(&fetched);
@@ -318,13 +323,13 @@ impl Batches<'_> {
         }
     }
 
-    async fn ask(&self, fetch: &Fetch, sizes: Sizes) -> Asked {
+    async fn ask(&self, fetch: &Fetch, sizes: Sizes) -> FetchResult {
         let reader = &*self.reader;
         let fetches = reader.readers.fetches(reader.address(fetch.leader)?);
         let question = self.question(fetch, sizes);
         let is_current = question.is_current;
         let mut answer = fetches.ask(question).await.map_err(AttemptError::Call)?;
-        // Holding the permission for a later partition would block the current one's large batch.
+        // Holding the permit for a later partition would block the current one's large batch.
         if !is_current && answer.large_batch.is_some() {
             answer.large_batch = None;
             answer.fetched = FetchedTopic::default();
@@ -351,11 +356,11 @@ impl Batches<'_> {
         let known_bytes = known_bytes.min(max_bytes.into()) as u32;
         // Only the first partition of a request gets a batch that exceeds its limit.
         let has_large_batches = self.batch_bytes > Some(partition_bytes);
-        let expected_bytes = match self.company {
+        let expected_bytes = match self.sharing {
             _ if has_large_batches => None,
-            Company::Many => Some(known_bytes),
-            Company::Few => Some(known_bytes.max(sizes.share_bytes / 8)),
-            Company::Alone => None,
+            Sharing::Many => Some(known_bytes),
+            Sharing::Few => Some(known_bytes.max(sizes.share_bytes / 8)),
+            Sharing::Alone => None,
         };
         let usual_batch_bytes = sizes.share_bytes.max(ORDINARY_BATCH_BYTES);
         let usual_batch_bytes = usual_batch_bytes.min(reader.max_batch_bytes);
@@ -371,7 +376,7 @@ impl Batches<'_> {
                 usual_batch_bytes
             },
             is_current,
-            max_pause: reader.patience,
+            max_pause: reader.stall_timeout,
         }
     }
 

@@ -4,8 +4,8 @@
 //! partition. Later questions get the room that the earlier ones leave.
 //!
 //! Invariants:
-//! * No reader receives more than it has asked for, except for one batch.
-//! * A large batch waits in the socket until it may be held, so that it is downloaded once.
+//! * A reader receives at most what it has asked for, or a single larger batch.
+//! * A large batch stays in the socket until the permit to hold it is free, so that it is downloaded only once.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -35,15 +35,15 @@ const MAX_WAIT_MS: i32 = 500;
 pub(super) struct FetchQuestion {
     pub(super) topic: TopicName,
     pub(super) partitions: Vec<FetchPartition>,
-    /// The most that the partitions may return together.
+    /// The maximum total size of the records of these partitions.
     pub(super) max_bytes: u32,
-    /// The room that they probably need, or `None` if they need a request of their own.
+    /// The size that their records probably have, or `None` if they need a request of their own.
     pub(super) expected_bytes: Option<u32>,
-    /// The size of the largest batch that the reader may hold without a permission.
+    /// The size of the largest batch that the reader may hold without the permit for large batches.
     pub(super) usual_batch_bytes: u32,
     /// The size of the largest batch that is accepted.
     pub(super) max_batch_bytes: u32,
-    /// Whether the reader waits for the first partition, instead of reading ahead.
+    /// Whether the first partition is the one that the reader is waiting for. Otherwise, the question only reads ahead.
     pub(super) is_current: bool,
     /// The longest pause that a quota may impose.
     pub(super) max_pause: Duration,
@@ -52,17 +52,17 @@ pub(super) struct FetchQuestion {
 /// One topic's part of a response.
 pub(super) struct FetchAnswer {
     pub(super) fetched: FetchedTopic,
-    /// Whether the topic was the first in its request. Otherwise, a lack of records means nothing.
+    /// Whether the topic was the first in its request. If not, it may lack records only because the response was full.
     pub(super) was_first: bool,
     pub(super) is_throttled: bool,
-    /// The permission to hold the records, if they are larger than a fetch.
+    /// The permit to hold the records, if the response exceeds both the requested size and the usual batch size.
     pub(super) large_batch: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Default)]
 pub(super) struct FetchGroup {
     partitions: HashSet<(TopicName, i32)>,
-    /// The most that the response may have.
+    /// The maximum size of the records in the response.
     room_bytes: u32,
     asked_bytes: u32,
     expected_bytes: u32,
@@ -73,7 +73,7 @@ pub(super) struct FetchGroup {
 pub(super) struct Fetches {
     pub(super) links: Arc<Links>,
     pub(super) peer: HostPort,
-    /// The permission to receive a batch that is larger than a fetch, which all brokers share.
+    /// The single permit to receive a large batch. All brokers share it.
     pub(super) large_batch: Arc<Semaphore>,
 }
 
@@ -82,7 +82,7 @@ impl Service for Fetches {
     type Answer = FetchAnswer;
     type Group = FetchGroup;
 
-    /// With one for offsets and one for Metadata, a broker has at most eight connections.
+    /// With one more connection for offsets and one for Metadata, a broker has at most eight connections.
     const MAX_IN_FLIGHT: usize = 6;
 
     fn join(&self, group: &mut FetchGroup, question: &FetchQuestion) -> bool {
@@ -96,7 +96,7 @@ impl Service for Fetches {
                 .div_ceil(Self::MAX_IN_FLIGHT as u64);
             room_bytes = question.max_bytes.max(part_bytes as u32);
         }
-        // Only the size of the response limits the total of several partitions.
+        // The partitions' own limits can add up to more than the question allows. Only the request's `max_bytes` caps their total.
         let limits = question.partitions.iter();
         let limits = limits.map(|it| it.partition_max_bytes.cast_unsigned());
         if limits.fold(0, u32::saturating_add) > question.max_bytes {
@@ -182,7 +182,7 @@ impl Service for Fetches {
             let mut fetched = response.topic(&question.topic, partitions);
             let is_bulk = fetched.records_bytes() > response.bytes / 2;
             if !is_bulk && questions.len() > 1 {
-                // A small part must not hold the whole response.
+                // A small part must not keep the whole response in memory.
                 fetched = fetched.copied();
             }
             each.push(FetchAnswer {

@@ -57,7 +57,7 @@ pub(super) struct LeadersGroup {
     has_retry: bool,
 }
 
-/// The Metadata requests, which go to the broker that has answered the last one, or else to any.
+/// The Metadata requests. Each goes to the broker that answered the previous one, or to any broker if that is not possible.
 pub(super) struct Leaders {
     links: Arc<Links>,
     peer: Mutex<Option<HostPort>>,
@@ -93,7 +93,7 @@ impl Service for Leaders {
     async fn link(&self, group: &LeadersGroup) -> Result<TakenLink, CallError> {
         let peer = self.peer.lock().take();
         let is_due = group.has_retry && self.connected_at.lock().elapsed() >= RECONNECT_INTERVAL;
-        // If a new link is due, this closes the one that it replaces.
+        // The idle link is taken even if a new one is due, so that dropping it closes it.
         if let Some(idle) = peer.and_then(|peer| self.links.take_idle(&peer))
             && !is_due
         {

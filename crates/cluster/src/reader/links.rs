@@ -1,7 +1,7 @@
 //! Keeps the readers' connections for their next requests.
 //!
-//! Invariant: a connection is opened only if none to its broker is idle, so a broker has no more of
-//! them than it can have requests in flight.
+//! Invariant: a connection is opened only if none to its broker is idle, so a broker never has more
+//! connections than its maximum number of requests in flight.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Links {
         })
     }
 
-    /// Keeps a link that has answered, for another request.
+    /// Returns a link to the pool after a successful request.
     pub(super) fn release(&self, link: Link) {
         let mut idle = self.idle.lock();
         idle.push_back(link);
@@ -84,7 +84,7 @@ impl Links {
         }
     }
 
-    /// Closes the idle links to a broker. A failure of one usually concerns the others too.
+    /// Closes the idle links to a broker. If one link has failed, the others have usually failed too.
     pub(super) fn close_idle(&self, peer: &HostPort) {
         self.idle.lock().retain(|link| link.peer() != peer);
     }

@@ -36,7 +36,7 @@ pub(super) enum Method {
     Consumer,
     /// ListOffsets as the debugging replica.
     Replica,
-    /// OffsetForLeaderEpoch for the leader's current epoch, which ends where the log does.
+    /// OffsetForLeaderEpoch for the leader's current epoch, whose end offset is the log's end.
     EpochEnd,
 }
 

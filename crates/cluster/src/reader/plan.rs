@@ -1,7 +1,7 @@
 //! Divides a reader's share of the concurrency limit among the leaders of its next partitions.
 //!
 //! A broker fills a response in the order of the request, so later partitions get the room that the current one leaves. Each
-//! leader has an equal part for them, and is asked again once half of that is free.
+//! leader gets an equal part of the share for reading ahead, and is asked again once half of its part is free.
 
 use std::collections::VecDeque;
 
@@ -30,7 +30,7 @@ pub(super) struct Sizes {
 }
 
 impl Sizes {
-    /// Rounds a request down to just over whole batches. A broker sends the start of the next one too, which is wasted.
+    /// Rounds a request down to just over whole batches. A broker fills the rest with a partial batch, which is wasted.
     fn whole_batches(self, bytes: u32) -> u32 {
         match bytes.checked_rem(self.batch_bytes) {
             Some(rest) if rest < bytes => {
@@ -39,6 +39,15 @@ impl Sizes {
             _ => bytes,
         }
     }
+}
+
+/// The next partitions of one leader.
+struct LeaderState {
+    id: Option<i32>,
+    /// The indexes of the cursors that a request may still include.
+    unread: Vec<usize>,
+    /// The size of the records that were read ahead from this leader.
+    ahead_bytes: usize,
 }
 
 /// Plans the request for the first cursor, and those to other leaders.
@@ -51,20 +60,23 @@ pub(super) fn plan(
         .share_bytes
         .checked_div(MIN_PART_BYTES.max(sizes.batch_bytes));
     let max_leaders = max_leaders.unwrap_or(0).max(1) as usize;
-    // Each leader has its unread cursors, and the bytes that were read ahead from it.
-    let mut leaders = Vec::<(Option<i32>, Vec<usize>, usize)>::new();
+    let mut leaders = Vec::<LeaderState>::new();
     let mut held_bytes = 0_usize;
     for (index, cursor) in cursors.iter().enumerate().take(MAX_PARTITIONS) {
         let leader = leader_of(cursor.partition);
         let ahead_bytes = if index > 0 { cursor.ahead_bytes } else { None };
         held_bytes = held_bytes.saturating_add(ahead_bytes.unwrap_or(0));
-        if leaders.len() < max_leaders && leaders.iter().all(|it| it.0 != leader) {
-            leaders.push((leader, Vec::new(), 0));
+        if leaders.len() < max_leaders && leaders.iter().all(|it| it.id != leader) {
+            leaders.push(LeaderState {
+                id: leader,
+                unread: Vec::new(),
+                ahead_bytes: 0,
+            });
         }
-        if let Some((_, unread, bytes)) = leaders.iter_mut().find(|it| it.0 == leader) {
+        if let Some(state) = leaders.iter_mut().find(|it| it.id == leader) {
             match ahead_bytes {
-                Some(ahead_bytes) => *bytes = bytes.saturating_add(ahead_bytes),
-                None => unread.push(index),
+                Some(bytes) => state.ahead_bytes = state.ahead_bytes.saturating_add(bytes),
+                None => state.unread.push(index),
             }
         }
     }
@@ -72,12 +84,12 @@ pub(super) fn plan(
         .checked_div(leaders.len())
         .unwrap_or(0);
     let has_room = held_bytes < sizes.share_bytes as usize;
-    let mut fetches = leaders.into_iter().map(|(leader, cursors, bytes)| {
-        let room_bytes = part_bytes.saturating_sub(bytes);
-        let is_due = has_room && room_bytes >= part_bytes / 2 && !cursors.is_empty();
+    let mut fetches = leaders.into_iter().map(|state| {
+        let room_bytes = part_bytes.saturating_sub(state.ahead_bytes);
+        let is_due = has_room && room_bytes >= part_bytes / 2 && !state.unread.is_empty();
         is_due.then(|| Fetch {
-            leader,
-            cursors,
+            leader: state.id,
+            cursors: state.unread,
             max_bytes: sizes.whole_batches(room_bytes as u32),
         })
     });
@@ -126,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn each_leader_gets_an_equal_part_less_what_is_waiting() {
+    fn each_leader_gets_an_equal_part_minus_what_was_read_ahead() {
         let mut cursors = cursors();
         let all = [
             (vec![0, 3], 2 * MIB),

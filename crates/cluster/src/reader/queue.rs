@@ -1,12 +1,12 @@
 //! Merges the questions that readers ask at the same time into few requests.
 //!
-//! A reader asks about its own topic and retries on its own, so it does not know who shares a
-//! request with it.
+//! A reader asks about its own topic and retries on its own, so it does not know which other readers
+//! share its request.
 //!
 //! Invariants:
 //! * An answer comes from a request that was sent after its question was asked. Nothing is cached.
-//! * A failure is conclusive only if neither other questions, other requests nor an old connection
-//!   can have caused it.
+//! * A failure is conclusive only if it cannot have been caused by other questions, other requests or a
+//!   stale connection.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use super::links::{Links, TakenLink};
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 
-/// The time from which a failed attempt to connect also counts for the questions that have waited
-/// for it. A broker that limits its connections refuses one at once, and may accept the next.
+/// If an attempt to connect fails after at least this time, the questions that waited behind it fail too. A quicker
+/// failure does not affect them: a broker that limits its connections refuses one at once, and may accept the next.
 const SLOW_CONNECT: Duration = Duration::from_secs(1);
 
 /// One kind of request, which can carry the questions of several readers.
@@ -141,12 +141,12 @@ impl<S: Service> Queue<S> {
     }
 }
 
-/// The conclusion from a service's latest requests.
+/// The state of a service after its latest requests, which limits the size of the next group.
 #[derive(Clone, Copy)]
 enum State {
-    /// Groups start again with one question after a failure, and double with each answer.
+    /// The broker responds. After a group has failed, `max_questions` restarts at one, and doubles with each answer.
     Answering { max_questions: usize },
-    /// A single question has timed out. Groups are not divided, or each would time out in turn.
+    /// A single question has timed out. Groups are not split, because each part would time out in turn.
     Silent,
 }
 
@@ -238,7 +238,7 @@ impl<S: Service> Sender<S> {
         let started = Instant::now();
         let failure = match self.service.link(&group).await {
             Err(error) => {
-                let failure = settle_failure(permit, error, true);
+                let failure = report_failure(permit, error, true);
                 if started.elapsed() >= SLOW_CONNECT {
                     *self.unreachable.lock() = Some((failure.clone(), Instant::now()));
                 }
@@ -247,7 +247,7 @@ impl<S: Service> Sender<S> {
             Ok(mut taken) => match self.service.send(&mut taken.link, &group, &questions).await {
                 Ok(answers) => {
                     self.links.release(taken.link);
-                    self.settle_answer(permit, &answers);
+                    self.report_answer(permit, &answers);
                     for (reply, answer) in replies.into_iter().zip(answers.each) {
                         // The reader may have been cancelled.
                         let _ = reply.send(Ok(answer));
@@ -255,15 +255,15 @@ impl<S: Service> Sender<S> {
                     return;
                 }
                 Err(error) => {
-                    let is_own = self.blame(&taken, &error, questions.len());
-                    settle_failure(permit, error, is_own)
+                    let would_fail_alone = self.isolate_failure(&taken, &error, questions.len());
+                    report_failure(permit, error, would_fail_alone)
                 }
             },
         };
         fail_all(replies, &failure);
     }
 
-    fn settle_answer(&self, permit: Permit<'_>, answers: &Answers<S::Answer>) {
+    fn report_answer(&self, permit: Permit<'_>, answers: &Answers<S::Answer>) {
         let mut state = self.state.lock();
         let max_questions = match *state {
             State::Answering { max_questions } => max_questions.saturating_mul(2),
@@ -277,9 +277,9 @@ impl<S: Service> Sender<S> {
         }
     }
 
-    /// Removes a possible cause of a failed request. Returns whether none was left, so that each of
-    /// its questions would have failed alone.
-    fn blame(&self, taken: &TakenLink, error: &CallError, questions: usize) -> bool {
+    /// Rules out one possible cause of a failed request before its retry: a stale connection, or the other questions in its
+    /// group. Returns whether neither can be the cause, so that each question would also have failed alone.
+    fn isolate_failure(&self, taken: &TakenLink, error: &CallError, questions: usize) -> bool {
         if taken.is_reused && error.is_transient() {
             self.links.close_idle(taken.link.peer());
             return false;
@@ -305,9 +305,9 @@ fn fail_all<A>(replies: Vec<oneshot::Sender<Result<A, Failure>>>, failure: &Fail
 }
 
 /// Reports a failure to the concurrency limit. A lost connection counts as a timeout, because a broker can
-/// limit their number.
-fn settle_failure(permit: Permit<'_>, error: CallError, is_own: bool) -> Failure {
-    let mut is_conclusive = is_own;
+/// limit the number of connections.
+fn report_failure(permit: Permit<'_>, error: CallError, would_fail_alone: bool) -> Failure {
+    let mut is_conclusive = would_fail_alone;
     if error.is_transient() {
         permit.timed_out();
         is_conclusive &= permit.is_conclusive();

@@ -3,8 +3,8 @@
 //! Invariants:
 //! * A reader needs a turn to fetch. Those that have one divide the concurrency limit among themselves,
 //!   and each holds at most twice its share. A share has room for one ordinary batch.
-//! * Only one of them holds a response that exceeds both its share and an ordinary batch, and only
-//!   one a decompressed batch.
+//! * Only one reader at a time holds a response that exceeds both its share and an ordinary batch.
+//! * Only one reader at a time holds a decompressed batch.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -36,8 +36,8 @@ pub fn concurrently<T, F: Future>(
     groups.flat_map(stream::FuturesOrdered::from_iter)
 }
 
-/// A source of [`TopicReader`](super::TopicReader)s. Its connections close when it and all of them
-/// are dropped.
+/// A source of [`TopicReader`](super::TopicReader)s. Its connections close when it and all of its
+/// readers have been dropped.
 #[derive(Clone)]
 pub struct Readers(Arc<Shared>);
 
@@ -137,7 +137,7 @@ impl Readers {
         *self.0.latest.lock() = LatestRecords { at, batch_bytes };
     }
 
-    /// Waits for the decoders, which also are the permission to hold a decompressed batch.
+    /// Waits for the decoders. Only their holder may keep a decompressed batch.
     pub(super) async fn decoders(&self) -> OwnedMutexGuard<Decoders> {
         Arc::clone(&self.0.decoders).lock_owned().await
     }

@@ -114,7 +114,7 @@ impl FetchedPartition {
         self.records.len()
     }
 
-    /// Returns whether the partition has neither an error nor the whole of its first batch.
+    /// Returns whether the partition has neither an error nor a complete first batch.
     pub(crate) fn is_left_out(&self) -> bool {
         self.error_code == 0 && matches!(prefix(&self.records), BatchPrefix::Cut)
     }

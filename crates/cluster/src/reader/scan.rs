@@ -15,8 +15,8 @@ pub struct ScannedBatch {
     pub opened: Result<OpenBatch, OpenBatchError>,
 }
 
-/// A cursor over the batches of a topic. It includes aborted transactions, and skips control batches. The other scans
-/// of the same [`Readers`](super::Readers) wait from the time that it returns an opened batch until it is used again or dropped.
+/// A cursor over the batches of a topic. It includes aborted transactions, and skips control batches. Once it has returned
+/// an opened batch, the other scans of the same [`Readers`](super::Readers) cannot open one until it is used again or dropped.
 pub struct TopicScan<'a> {
     /// The underlying cursor.
     pub batches: Batches<'a>,

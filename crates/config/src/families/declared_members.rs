@@ -1,7 +1,7 @@
-//! Finds a topic's declared families by its name alone, so that a member needs no listing.
+//! Finds a topic's declared families by its name alone, without listing the cluster's topics.
 //!
-//! Only declarations with an exact main topic count. Under a pattern, any client could invent a
-//! main topic for its own topic's name.
+//! Only declarations with an exact main topic count. If the main topic is a pattern, any client could
+//! name its topic like a member of a main topic that does not exist.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -26,7 +26,7 @@ pub struct DeclaredMain {
 #[derive(Debug, Default)]
 pub struct DeclaredMembers {
     exact: HashMap<String, Vec<DeclaredMain>>,
-    /// The patterns by the text that all of their matches start with, and then by their regular
+    /// The patterns, indexed by the literal prefix of their matches, and then by their regular
     /// expression.
     by_prefix: HashMap<String, HashMap<String, MemberPattern>>,
     prefix_lengths: BTreeSet<usize>,

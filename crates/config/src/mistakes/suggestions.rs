@@ -4,7 +4,7 @@ use strsim::osa_distance;
 
 use crate::mistakes::kafka_keys::equivalent;
 
-/// The ending of the keys for sizes.
+/// The suffix of the keys that hold sizes.
 const UNIT: &str = "_bytes";
 
 /// Returns the entry of `known` that is closest to `word`, provided that at most a third of the letters differ.
@@ -21,8 +21,8 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
         .map(|(_, candidate)| candidate)
 }
 
-/// Returns the number of edits between two similar keys. A unit that both end in does not make
-/// them similar.
+/// Returns the edit distance between two keys, or `None` if they are not similar. A shared `_bytes`
+/// suffix is ignored.
 fn distance(word: &str, candidate: &str) -> Option<usize> {
     let stems = word.strip_suffix(UNIT).zip(candidate.strip_suffix(UNIT));
     let (word, candidate) = stems.unwrap_or((word, candidate));

@@ -40,12 +40,12 @@ const SIDECAR_BYTES: u64 = 128 * MIB;
 /// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes in transit between the two.
 const BACKLOGGED_EXTRA_BYTES: u64 = 224 * 1024;
 
-/// The most that the receive buffer of a connection with a wide slot holds. It is the default maximum of `net.ipv4.tcp_rmem`
+/// The maximum size of the receive buffer of a connection with a wide slot. It is the default maximum of `net.ipv4.tcp_rmem`
 /// on Linux 6.1, and carries a default consumer's Fetch response for four partitions in one round trip.
 pub const WIDE_SOCKET_BYTES: u64 = 6 * MIB;
-/// The part of the limit for each wide slot, so that slots take a tenth of it.
+/// The amount of the memory limit that provides one wide slot, so that the slots take about a tenth of the limit.
 const LIMIT_PER_SLOT_BYTES: u64 = 64 * MIB;
-/// The slots of a sidecar, whose consumer typically reads from three brokers.
+/// The number of wide slots of a sidecar, whose consumer typically reads from three brokers.
 const MIN_WIDE_SLOTS: u64 = 3;
 
 /// The usual memory of a backlogged connection whose buffers the kernel sizes, as measured on Linux 6.1. On Linux 7.3, the

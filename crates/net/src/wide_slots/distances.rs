@@ -1,8 +1,8 @@
-//! Knows whether every broker is near, so that no near connection takes a slot that a distant one may need.
+//! Tracks whether every broker is near, so that no near connection takes a slot that a distant one may need.
 //!
 //! Most distances come from the clients' own connections. But the first consumer of a distant broker may arrive when every slot
-//! is taken, so a broker that is not known to be near also gets a connection that sends no request. That happens only while a
-//! near connection could use a free slot.
+//! is taken, so a broker that is not known to be near is also probed, with a connection that sends no request. Brokers are
+//! probed only while a near connection could use a free slot.
 //!
 //! A distant broker still counts after it has left the cluster, because it may only be restarting.
 
@@ -22,7 +22,7 @@ use crate::stream::Stream;
 pub(super) const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(5);
 /// The shortest time between two measurements of the brokers.
 const MEASURE_INTERVAL: Duration = Duration::from_mins(1);
-/// The number of connections with which a broker can prove to be near. A handshake can wait behind other traffic.
+/// The maximum number of connections in a probe of one broker. Other traffic can delay a single handshake.
 const ATTEMPTS: usize = 3;
 
 /// The cluster as one connection sees it.
@@ -62,7 +62,7 @@ impl Distances {
         }
     }
 
-    /// Learns from a new connection. One slow handshake does not make a near broker distant.
+    /// Records a broker's distance from a new connection. One slow handshake does not make a near broker distant.
     pub(super) fn note_handshake(&self, node_id: i32, stream: &Stream) {
         let Some(round_trip) = least_round_trip(stream.tcp()) else {
             return;
@@ -80,16 +80,16 @@ impl Distances {
         self.state.lock().brokers.insert(node_id, Distance::Distant);
     }
 
-    /// Returns whether every live broker is known to be near, and no other is distant. Live brokers that are not known to be
+    /// Returns whether every live broker is known to be near, and no former broker is distant. Live brokers that are not known to be
     /// near are measured in the background.
     pub(super) fn are_all_near(&self, live: &[(i32, Option<HostPort>)]) -> bool {
         let mut state = self.state.lock();
-        let doubtful: Vec<_> = live
+        let unconfirmed: Vec<_> = live
             .iter()
             .filter(|(node_id, _)| !state.is_near(*node_id))
             .cloned()
             .collect();
-        if doubtful.is_empty() {
+        if unconfirmed.is_empty() {
             return !live.is_empty() && state.brokers.values().all(|it| *it == Distance::Near);
         }
         if state
@@ -97,7 +97,7 @@ impl Distances {
             .is_none_or(|at| at.elapsed() >= MEASURE_INTERVAL)
         {
             state.measured_at = Some(Instant::now());
-            tokio::spawn(self.clone().measure_all(doubtful));
+            tokio::spawn(self.clone().measure_all(unconfirmed));
         }
         false
     }

@@ -74,7 +74,7 @@ impl Store {
             .await
     }
 
-    /// Like [`Store::put`], for an object that has just been read intact. It is sent only if it is old, or has gone since.
+    /// Like [`Store::put`], for an object that has just been read intact. It is uploaded only if it is old, or no longer exists.
     ///
     /// # Errors
     /// The object may be older than `renew_after`.

@@ -39,7 +39,7 @@ pub struct PendingValue {
     /// The timestamp of the subscriber's ticket.
     ticket_ms: u64,
     loss: Arc<KnownLoss>,
-    /// The time of the loss, if this subscription only repeats a finding.
+    /// The time of the loss, if this subscription only repeats an earlier read's result.
     found_at: Option<Instant>,
 }
 

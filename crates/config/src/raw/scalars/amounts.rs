@@ -133,7 +133,7 @@ pub fn parse_size_or_zero(text: &str) -> Result<u64, String> {
     argument::<Size<0>>(&plain_size(text)).map(|size| size.0)
 }
 
-/// Reduces a byte count as sizegate's messages write it, such as `200,000 bytes`, to its digits.
+/// Converts a byte count in the format of sizegate's messages, such as `200,000 bytes`, to plain digits.
 fn plain_size(text: &str) -> String {
     let number = text.trim_end_matches(char::is_alphabetic);
     let unit = text.strip_prefix(number).unwrap_or_default();
