@@ -198,9 +198,11 @@ impl CpuShare {
             .await;
         let thread = Arc::clone(&cpu.threads).acquire_owned().await;
         // The decoders of the job's other slots are freed.
-        let scratch = (0..slots)
-            .filter_map(|_| cpu.idle.lock().pop())
-            .reduce(|first, _| first);
+        let mut scratch = None;
+        for _ in 0..slots {
+            let idle = cpu.idle.lock().pop();
+            scratch = scratch.or(idle);
+        }
         Ok(Grant {
             scratch: scratch.unwrap_or_default(),
             cpu,

@@ -185,7 +185,14 @@ impl TopicHandle {
     /// Returns whether the topic's own limit applies and must be looked up, because the topic or its limit at this
     /// broker is unknown. An unknown limit is reported only once, because sizegate may lack the permission to read it.
     pub(crate) fn take_lookup_request(&self) -> bool {
-        self.needs_lookup() && (self.known.is_none() || !self.was_looked_up.swap(true, Relaxed))
+        if !self.needs_lookup() {
+            return false;
+        }
+        if self.known.is_none() {
+            return true;
+        }
+        let was_looked_up = self.was_looked_up.swap(true, Relaxed);
+        !was_looked_up
     }
 
     /// Like [`TopicHandle::take_lookup_request`], without setting the flag.
@@ -383,14 +390,12 @@ impl TopicCache {
     /// Removes the unknown topics if a request or response has named too many of them.
     pub(crate) fn release(&mut self) {
         if self.unknown > MAX_UNKNOWN_TOPICS {
-            let bytes = &mut self.bytes;
-            self.by_name.retain(|name, handle| {
-                let is_known = handle.known.is_some();
-                if !is_known {
-                    *bytes = bytes.saturating_sub(entry_bytes(name, handle));
-                }
-                is_known
-            });
+            let unknown = self
+                .by_name
+                .extract_if(.., |_, handle| handle.known.is_none());
+            for (name, handle) in unknown {
+                self.bytes = self.bytes.saturating_sub(entry_bytes(&name, &handle));
+            }
             self.unknown = 0;
         }
     }

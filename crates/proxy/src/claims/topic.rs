@@ -79,8 +79,10 @@ impl ClaimTopic {
         redemption: Redemption,
         metrics: &Arc<ClaimMetrics>,
     ) -> Option<Arc<Self>> {
-        let tickets = policy.tickets.as_ref();
-        let tickets = tickets.filter(|_| redemption != Redemption::Never)?;
+        if redemption == Redemption::Never {
+            return None;
+        }
+        let tickets = policy.tickets.as_ref()?;
         Some(Arc::new(Self {
             name: Arc::clone(name),
             rules: Arc::clone(&tickets.claims),

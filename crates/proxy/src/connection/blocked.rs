@@ -82,7 +82,11 @@ impl Peers {
         };
         blocked.unread = elapsed(client);
         blocked.reads_in_bursts = self.client.has_bursts;
-        blocked.unaccepted = elapsed(broker.filter(|_| link.upstream.stream().is_some()));
+        blocked.unaccepted = if link.upstream.is_open() {
+            elapsed(broker)
+        } else {
+            Duration::ZERO
+        };
         let unthrottled = produce
             .throttled_until()
             .map(|until| elapsed(Some(until.into())));
@@ -115,18 +119,20 @@ impl Peers {
             .socket_buffer_bytes
             .map(|bytes| to_usize(bytes).saturating_mul(2));
         let is_client_blocking = !link.to_client.is_empty();
-        let client_bytes = socket_bytes(
-            &link.client,
-            is_client_blocking,
-            buffer_bytes.filter(|_| requests.is_inside_frame()),
-        );
+        let paused_client_bytes = if requests.is_inside_frame() {
+            buffer_bytes
+        } else {
+            None
+        };
+        let client_bytes = socket_bytes(&link.client, is_client_blocking, paused_client_bytes);
         let buffer_bytes = link.upstream.wide_bytes().or(buffer_bytes);
+        let paused_broker_bytes = if responses.is_busy() {
+            buffer_bytes
+        } else {
+            None
+        };
         let mut broker_bytes = link.upstream.stream().map_or(0, |broker| {
-            socket_bytes(
-                broker,
-                !link.out.to_broker.is_empty(),
-                buffer_bytes.filter(|_| responses.is_busy()),
-            )
+            socket_bytes(broker, !link.out.to_broker.is_empty(), paused_broker_bytes)
         });
         let mut blocker = stalled.unwrap_or(Blocker::Neither);
         if let Some(buffer_bytes) = buffer_bytes
@@ -154,10 +160,11 @@ fn socket_bytes(
     is_write_blocked: bool,
     paused_buffer_bytes: Option<usize>,
 ) -> usize {
-    let held_bytes = paused_buffer_bytes.filter(|_| stream.unread_bytes() > 0);
-    stream
-        .socket_bytes(is_write_blocked)
-        .max(held_bytes.unwrap_or(0))
+    let held_bytes = match paused_buffer_bytes {
+        Some(bytes) if stream.unread_bytes() > 0 => bytes,
+        _ => 0,
+    };
+    stream.socket_bytes(is_write_blocked).max(held_bytes)
 }
 
 /// Returns whether a long response is arriving in a bounded socket. On a busy CPU, it fills the socket before it is read.

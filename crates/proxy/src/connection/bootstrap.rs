@@ -68,7 +68,7 @@ pub(super) async fn connect(
 ) -> io::Result<Connected> {
     let mut candidates = shared.cluster.bootstrap_candidates();
     candidates.truncate(MAX_CANDIDATES);
-    let greeting = greeting.filter(|_| candidates.len() > 1);
+    let greeting = if candidates.len() > 1 { greeting } else { None };
     let first = candidates.first().cloned();
     let attempts = race(candidates, |to| attempt(shared, to, greeting.as_ref()));
     let abandoned = match attempts.await {

@@ -96,7 +96,8 @@ pub(super) fn allocate(bytes: usize) -> Borrowed {
 
 /// Returns an empty buffer to the pool, in place of the oldest ones. Slices of it may still be in use.
 pub(super) fn give_back(borrowed: Borrowed) {
-    let (size, max_bytes) = (borrowed.allocated_bytes, MAX_IDLE_BYTES.get());
+    let size = borrowed.allocated_bytes;
+    let max_bytes = MAX_IDLE_BYTES.get();
     if size < READ_BUFFER_BYTES
         || size > max_bytes.min(MAX_POOLED_BYTES.saturating_add(SLACK_BYTES))
     {
@@ -127,7 +128,8 @@ fn free_excess(pool: &mut Vec<Borrowed>, max_bytes: usize) {
     let mut idle_bytes = 0usize;
     pool.reverse();
     pool.retain_mut(|idle| {
-        if !idle.buffer.try_reclaim(idle.allocated_bytes) {
+        let is_reclaimed = idle.buffer.try_reclaim(idle.allocated_bytes);
+        if !is_reclaimed {
             return true;
         }
         idle_bytes = idle_bytes.saturating_add(idle.allocated_bytes);

@@ -82,7 +82,9 @@ pub(super) async fn finish(
             drop(client);
         };
         let from_broker = async {
-            if let Some(Side { mut stream, .. }) = broker.filter(|_| close.is_broker_usable()) {
+            if let Some(Side { mut stream, .. }) = broker
+                && close.is_broker_usable()
+            {
                 let _ = poll_fn(|cx| Pin::new(&mut stream).poll_shutdown(cx)).await;
                 discard(&mut stream).await;
             }

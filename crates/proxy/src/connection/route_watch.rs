@@ -105,7 +105,8 @@ mod tests {
     impl Idle {
         /// Polls the session if it was woken, and returns whether it has checked its route.
         fn run(self: &Arc<Self>) -> bool {
-            let (mut watch, waker) = (self.watch.lock(), Waker::from(Arc::clone(self)));
+            let mut watch = self.watch.lock();
+            let waker = Waker::from(Arc::clone(self));
             let has_changed = self.is_woken.swap(false, Ordering::Relaxed) && watch.has_changed();
             if has_changed {
                 watch.rearm(&mut Context::from_waker(&waker));

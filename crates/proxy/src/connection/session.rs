@@ -318,8 +318,11 @@ impl Session {
         if ctx.shared.cluster.knows_frame_limit(ctx.node_id) {
             return close;
         }
-        let streamed_bytes = self.requests.streamed_produce_bytes();
-        let streamed_bytes = streamed_bytes.filter(|_| out.in_flight.is_empty());
+        let streamed_bytes = if out.in_flight.is_empty() {
+            self.requests.streamed_produce_bytes()
+        } else {
+            None
+        };
         close.blame_large_request(out.in_flight.unanswered_produce_bytes().or(streamed_bytes))
     }
 

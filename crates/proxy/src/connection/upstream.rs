@@ -96,7 +96,10 @@ impl Upstream {
     /// Returns whether the route's broker has changed its address since this connection was opened.
     pub(super) fn is_at_old_address(&self, shared: &Shared) -> bool {
         let node_id = shared.advertised.resolve(self.route);
-        let address = self.address.as_ref().filter(|_| self.is_committed);
+        if !self.is_committed {
+            return false;
+        }
+        let address = self.address.as_ref();
         (node_id.zip(address)).is_some_and(|(id, at)| shared.cluster.has_node_left(id, at))
     }
 
@@ -269,7 +272,10 @@ impl Upstream {
     /// Takes the first bytes of the response, if they were read while connecting.
     #[inline]
     pub(super) fn take_received(&mut self) -> Option<Bytes> {
-        (!self.received.is_empty()).then(|| std::mem::take(&mut self.received))
+        if self.received.is_empty() {
+            return None;
+        }
+        Some(std::mem::take(&mut self.received))
     }
 }
 

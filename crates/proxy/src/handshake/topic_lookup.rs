@@ -26,12 +26,13 @@ pub(crate) fn by_id<S>(
 ) -> Option<oneshot::Receiver<()>> {
     // No topic has the zero id, and a broker logs an exception for it.
     let ids: Vec<Uuid> = ids.iter().copied().filter(|id| !id.is_nil()).collect();
-    (!ids.is_empty()).then(|| {
-        let (waiter, answer) = oneshot::channel();
-        let request = probe::request_by_id(ids.iter().map(|id| id.into_bytes()));
-        out.probe_with(request, ctx.now, Probe::Topics(waiter));
-        answer
-    })
+    if ids.is_empty() {
+        return None;
+    }
+    let (waiter, answer) = oneshot::channel();
+    let request = probe::request_by_id(ids.iter().map(|id| id.into_bytes()));
+    out.probe_with(request, ctx.now, Probe::Topics(waiter));
+    Some(answer)
 }
 
 /// Looks up the unknown topics among `names` like [`by_id`], but only while the control plane cannot.
@@ -46,11 +47,12 @@ pub(crate) fn by_name<S>(
     }
     let unknown = names.iter().filter(|name| cluster.topic(name).is_none());
     let unknown: Vec<&str> = unknown.map(|name| &**name).collect();
-    (!unknown.is_empty()).then(|| {
-        let (waiter, answer) = oneshot::channel();
-        out.probe(&unknown, ctx.now, Probe::Topics(waiter));
-        answer
-    })
+    if unknown.is_empty() {
+        return None;
+    }
+    let (waiter, answer) = oneshot::channel();
+    out.probe(&unknown, ctx.now, Probe::Topics(waiter));
+    Some(answer)
 }
 
 /// Looks up the ids that this connection's Fetch or ShareFetch requests could not resolve. Call it before the request is

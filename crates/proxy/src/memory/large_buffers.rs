@@ -81,7 +81,10 @@ impl BufferPool {
     }
 
     fn remove_closest(&self, bytes: usize) -> Option<Vec<u8>> {
-        let mut idle = (bytes >= MIN_BYTES).then(|| self.idle.lock())?;
+        if bytes < MIN_BYTES {
+            return None;
+        }
+        let mut idle = self.idle.lock();
         let distances = idle.iter().map(|(idle, _)| idle.capacity().abs_diff(bytes));
         let (_, index) = distances.zip(0..).min()?;
         Some(idle.swap_remove(index).0)

@@ -186,9 +186,11 @@ impl DryRun {
                     &self.ctx.shared,
                     &mut self.scratch,
                 )),
-                Phase::Authorizing(topics) => topics
-                    .into_iter()
-                    .for_each(|topic| progress.set_access(topic, Access::Granted)),
+                Phase::Authorizing(topics) => {
+                    for topic in topics {
+                        progress.set_access(topic, Access::Granted);
+                    }
+                }
                 // Stored records were verified when they were produced.
                 Phase::Verifying(_) => progress.verified = Some(Box::default()),
                 phase => return Some(phase),
@@ -245,13 +247,14 @@ fn predict(outcome: &Outcome) -> DryRunResult {
                 .collect();
         }
         Outcome::Over(_, violation) => {
-            (result.fate, result.over) = (PredictedVerdict::Refused, vec![violation.clone()])
+            result.fate = PredictedVerdict::Refused;
+            result.over = vec![violation.clone()];
         }
         Outcome::Rewritten(rewrite) => match &rewrite.moved {
             Moved::Nothing => {}
             Moved::Records(diverted) => {
-                (result.fate, result.over) =
-                    (PredictedVerdict::Diverted, vec![diverted.violation.clone()])
+                result.fate = PredictedVerdict::Diverted;
+                result.over = vec![diverted.violation.clone()];
             }
             Moved::Values(offloaded) => {
                 result.fate = PredictedVerdict::Offloaded;

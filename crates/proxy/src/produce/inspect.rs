@@ -322,9 +322,10 @@ fn inspect_compressed(
     Contents {
         inspection,
         overs: scratch.violations().to_vec(),
-        sample: started
-            .filter(|_| inspection.records.is_some())
-            .map(|started| Sample::new(scratch, started)),
+        sample: match started {
+            Some(started) if inspection.records.is_some() => Some(Sample::new(scratch, started)),
+            _ => None,
+        },
         is_ticket_free,
         error: None,
         key: None,

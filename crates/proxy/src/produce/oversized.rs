@@ -202,7 +202,8 @@ pub(crate) fn refuse_oversized(
     let mut refused = Vec::with_capacity(contents.partitions.len());
     for (entry, (topic_key, partition)) in contents.partitions.into_iter().enumerate() {
         // A partition named twice gets one response.
-        if !seen.insert((Arc::clone(&topic_key), partition)) {
+        let is_first = seen.insert((Arc::clone(&topic_key), partition));
+        if !is_first {
             continue;
         }
         let limit = Limit {

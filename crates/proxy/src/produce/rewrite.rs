@@ -212,7 +212,8 @@ impl Rewriter {
             return offload_error(error);
         }
         // The batch may exceed only the offload threshold, which is not a limit.
-        let (job, turn) = (self.job(batch), turn.lock().await);
+        let job = self.job(batch);
+        let turn = turn.lock().await;
         let cpu = &turn.cpu;
         let bytes = job.records.len() as u64;
         let judging = cpu.run(Role::Producer, bytes, move |scratch| {

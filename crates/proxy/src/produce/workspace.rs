@@ -76,9 +76,10 @@ pub(super) fn only_topic(
 ) -> Option<Arc<TopicHandle>> {
     ctx.client.learn_client_id(frame_client_id(input));
     ctx.refresh_topics();
-    let key = input
-        .get(start.key.clone())
-        .filter(|_| start.has_one_topic)?;
+    if !start.has_one_topic {
+        return None;
+    }
+    let key = input.get(start.key.clone())?;
     match ctx
         .topics
         .resolve(&ctx.shared, encoded_key(key, head.api_version).ok()?)

@@ -64,11 +64,8 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
     let mut names = Vec::new();
     for topic in topics.iter().map(|topic| &*topic.name) {
         // Existing objects keep expiring after their rule has changed.
-        let has_objects = async || match claims
-            .namespace(&shared.cluster)
-            .filter(|_| shared.holds_tickets(topic))
-        {
-            Some(namespace) => {
+        let has_objects = async || match claims.namespace(&shared.cluster) {
+            Some(namespace) if shared.holds_tickets(topic) => {
                 claims
                     .handle()
                     .store()
@@ -76,7 +73,7 @@ async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
                     .await
                     == Ok(true)
             }
-            None => false,
+            _ => false,
         };
         let placement = policy.placement(topic, |name| shared.cluster.settings(name));
         let may_expire = match placement {

@@ -89,7 +89,9 @@ impl Shared {
         let [main, member] = [main, member].map(|topic| self.metrics.known_topic(topic));
         if let (Some(main), Some(member)) = (main, member) {
             let uncompressed = member.codec(Codec::None).batches.get();
-            if let Some(codec) = main.usual_compression().filter(|_| uncompressed > 0) {
+            if uncompressed > 0
+                && let Some(codec) = main.usual_compression()
+            {
                 warnings.push(format!(
                     "{uncompressed} of its batches arrived uncompressed, but its main topic's batches use {codec}"
                 ));

@@ -21,7 +21,9 @@ pub(super) async fn log_summaries_periodically(shared: Arc<Shared>) {
     loop {
         interval.tick().await;
         let resized = shared.memory.resize_warning();
-        if let Some(warning) = resized.as_ref().filter(|_| resized != reported) {
+        if resized != reported
+            && let Some(warning) = &resized
+        {
             tracing::warn!(target: "sizegate::run", "{warning}");
         }
         reported = resized;
@@ -60,10 +62,8 @@ pub(super) async fn finish_share_copies(shared: &Shared, remaining: Duration) {
 /// Waits briefly for running uploads. Their sessions have ended, so the objects will get no tickets.
 pub(super) async fn finish_uploads(shared: &Arc<Shared>) {
     #[cfg(test)]
-    if let Some(claims) = shared
-        .claims
-        .as_ref()
-        .filter(|_| crate::simulation::seam::is_active())
+    if let Some(claims) = &shared.claims
+        && crate::simulation::seam::is_active()
     {
         claims.finish();
         let _ = timeout(FLUSH_TIMEOUT, sizegate_store::simulation::join_thread()).await;

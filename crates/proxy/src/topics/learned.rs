@@ -16,7 +16,7 @@ impl Learned {
     #[inline]
     pub(crate) fn leaving_own_to_broker(self, leaves: bool) -> Self {
         Self {
-            own: self.own.filter(|_| !leaves),
+            own: if leaves { None } else { self.own },
             ..self
         }
     }

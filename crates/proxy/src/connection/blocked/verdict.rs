@@ -140,9 +140,13 @@ mod tests {
 
     #[test]
     fn each_wait_ends_at_its_documented_timeout_and_only_under_its_condition() {
-        let (always, contended): (Change, Change) = (|_| {}, |b| b.is_contended = true);
+        let always: Change = |_| {};
+        let contended: Change = |b| b.is_contended = true;
         let uploading: Change = |b| b.is_upload_contended = true;
-        let bursting: Change = |b| (b.is_contended, b.reads_in_bursts) = (true, true);
+        let bursting: Change = |b| {
+            b.is_contended = true;
+            b.reads_in_bursts = true;
+        };
         let stalled = "stalled after its responses";
         #[rustfmt::skip]
         let table: [(Change, Wait, u64, &str, bool); 12] = [

@@ -84,9 +84,10 @@ impl StuckDetector {
         let is_reset = || !self.resets.is_empty() && self.resets.remove(&partition_key(served_to));
         let begins = history.pass.served(served_to.offset, joins, is_reset);
         history.awaits_large = begins && !is_large;
-        is_large
-            .then(|| self.on_large_batch(served_to, history, begins, None))
-            .flatten()
+        if !is_large {
+            return None;
+        }
+        self.on_large_batch(served_to, history, begins, None)
     }
 
     /// Records a large batch that follows the first batch. Returns the same as [`StuckDetector::on_first_batch`].
@@ -96,9 +97,11 @@ impl StuckDetector {
         history: &mut PartitionHistory,
         base_offset: i64,
     ) -> Option<u64> {
-        std::mem::take(&mut history.awaits_large)
-            .then(|| self.on_large_batch(served_to, history, true, Some(base_offset)))
-            .flatten()
+        if !history.awaits_large {
+            return None;
+        }
+        history.awaits_large = false;
+        self.on_large_batch(served_to, history, true, Some(base_offset))
     }
 
     fn on_large_batch(

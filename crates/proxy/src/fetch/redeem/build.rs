@@ -139,8 +139,10 @@ fn has_record(partition: &ChosenPartition, cut: Cut) -> bool {
 /// Returns whether a partition passes offsets after which its consumer can read on at once. At the partition's end, and before
 /// an unresolved ticket, the consumer has to wait instead. Some clients pass only one offset per response.
 pub(super) fn leads_to_more(partition: &ChosenPartition) -> bool {
-    let cut = deliverable_cut(partition).filter(|_| partition.opened.requested.is_ordered());
-    let Some(cut) = cut.filter(|_| partition.tickets.iter().all(is_resolved)) else {
+    if !partition.opened.requested.is_ordered() || !partition.tickets.iter().all(is_resolved) {
+        return false;
+    }
+    let Some(cut) = deliverable_cut(partition) else {
         return false;
     };
     cut.records > 0 || after_whole_batches(partition, cut) < Some(partition.opened.end_offset)
@@ -163,7 +165,11 @@ pub(super) fn served(partition: &ChosenPartition) -> Served {
         && !has_record(partition, cut)
     {
         // A negative position is an unknown one.
-        let end = after_whole_batches(partition, cut).filter(|_| *position >= 0);
+        let end = if *position >= 0 {
+            after_whole_batches(partition, cut)
+        } else {
+            None
+        };
         return Served {
             bytes: usize::MAX,
             skipped: end.map(|end| *position..end),

@@ -63,10 +63,10 @@ pub(super) fn candidates(
         }
         let owned_key = OwnedKey::from(key);
         for (entry, partition, records) in entries {
-            let aborted = layout.aborted.get(partition.aborted.clone());
-            let aborted = aborted
-                .filter(|_| request.is_read_committed)
-                .unwrap_or_default();
+            let aborted = match layout.aborted.get(partition.aborted.clone()) {
+                Some(aborted) if request.is_read_committed => aborted,
+                _ => &[],
+            };
             let requested = request.partitions.partition(key, partition.index);
             let key = (owned_key.clone(), partition.index);
             let records = frame.slice(records);

@@ -297,10 +297,10 @@ fn choose_record(
             if let Some(state) = capacity.fallback_state(&id, wanted) {
                 return Choice::Selected(Some(ticket(id, state)));
             }
-            let mut finding = opened
-                .unfinished
-                .loss(&id)
-                .filter(|_| !values.is_cached(wanted));
+            let mut finding = opened.unfinished.loss(&id);
+            if finding.is_some() && values.is_cached(wanted) {
+                finding = None;
+            }
             old_loss =
                 finding.take_if(|it| it.lost_at().is_some_and(|at| at.elapsed() >= LOSS_TTL));
             known_loss = finding.or_else(|| values.find_loss(wanted));

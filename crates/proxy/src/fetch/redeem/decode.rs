@@ -205,8 +205,10 @@ impl<'a> BatchDecoder<'a> {
             left.bytes.decrease_by(bytes);
             return Ok(Some(Arc::clone(permit)));
         }
-        let permit = self.claims.handle().values().try_reserve(bytes);
-        let permit = permit.or_else(|| is_urgent.then(|| self.claims.try_use_reserve(bytes))?);
+        let mut permit = self.claims.handle().values().try_reserve(bytes);
+        if permit.is_none() && is_urgent {
+            permit = self.claims.try_use_reserve(bytes);
+        }
         if permit.is_none() && (is_first || is_urgent) {
             let bytes = if is_urgent { self.urgent_bytes } else { bytes };
             if bytes <= self.claims.max_opened_bytes() {

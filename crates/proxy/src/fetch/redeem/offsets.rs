@@ -93,7 +93,10 @@ impl AcquiredOffsets {
             let earlier = spans.partition_point(|(_, last)| *last < range.first_offset);
             let mut next = Some(range.first_offset);
             for &(first, last) in spans.get(earlier..).unwrap_or_default() {
-                let Some(from) = next.filter(|_| first <= range.last_offset) else {
+                if first > range.last_offset {
+                    break;
+                }
+                let Some(from) = next else {
                     break;
                 };
                 if from < first {

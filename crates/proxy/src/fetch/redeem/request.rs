@@ -173,7 +173,8 @@ impl TrackedFetch {
                 let limit = i32::try_from(served.bytes.saturating_mul(2)).unwrap_or(i32::MAX);
                 partition.lower_max_bytes(frame, limit.max(MIN_PARTITION_BYTES));
                 // A fetch session would keep the changed offset for later requests.
-                if let Some(skipped) = served.skipped.as_ref().filter(|_| layout.session_epoch < 0)
+                if layout.session_epoch < 0
+                    && let Some(skipped) = &served.skipped
                     && skipped.contains(&partition.fetch_offset)
                 {
                     partition.set_fetch_offset(frame, skipped.end);

@@ -115,8 +115,10 @@ pub(super) fn pin_next_value(partition: &ChosenPartition) -> Option<ValuePin> {
         .tickets
         .iter()
         .find_map(ChosenTicket::pending_value)?;
-    (!super::build::delivers_records(partition) && waiting.last_failure().is_none())
-        .then(|| waiting.pin())?
+    if super::build::delivers_records(partition) || waiting.last_failure().is_some() {
+        return None;
+    }
+    waiting.pin()
 }
 
 /// Returns whether the response has records in partitions without tickets.

@@ -91,11 +91,11 @@ async fn resolve_topic_ids(job: &mut Job) {
             // The topic's tickets are not redeemed for this client.
             None => job.candidates.retain(is_other),
             Some(topic) => {
-                let matching = job
-                    .candidates
-                    .iter_mut()
-                    .filter(|partition| !is_other(partition));
-                matching.for_each(|partition| partition.topic = Some(Arc::clone(&topic)));
+                for partition in &mut job.candidates {
+                    if !is_other(partition) {
+                        partition.topic = Some(Arc::clone(&topic));
+                    }
+                }
             }
         }
     }

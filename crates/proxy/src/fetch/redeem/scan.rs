@@ -249,15 +249,18 @@ fn open_all(
         decoder: BatchDecoder::new(claims, &shared.cpu, decoders, stop_at, reserved),
     };
     let partitions = candidates.iter_mut();
-    let opened: Vec<_> = partitions
-        .filter_map(|candidate| Some((opener.open_partition(candidate)?, candidate)))
-        .collect();
+    let mut opened = Vec::new();
+    for candidate in partitions {
+        if let Some(partition) = opener.open_partition(candidate) {
+            opened.push((partition, candidate));
+        }
+    }
     let shortage = opener.decoder.shortage;
     // This comes last, so that it takes neither time nor memory from a needed batch.
-    let opened = opened.into_iter().map(|(mut opened, candidate)| {
-        opened.upcoming = opener.look_ahead(candidate, &opened);
-        opened
-    });
+    for (partition, candidate) in &mut opened {
+        partition.upcoming = opener.look_ahead(candidate, partition);
+    }
+    let opened = opened.into_iter().map(|(partition, _)| partition);
     (opened.collect(), shortage)
 }
 
@@ -376,9 +379,11 @@ impl Opener<'_> {
             })
             .take(max_tickets.saturating_add(1))
             .collect();
-        let first_excess = (tickets.len() > max_tickets)
-            .then(|| tickets.pop())
-            .flatten();
+        let first_excess = if tickets.len() > max_tickets {
+            tickets.pop()
+        } else {
+            None
+        };
         (!tickets.is_empty()).then(|| TicketBatch {
             offsets: tickets
                 .iter()

@@ -159,7 +159,7 @@ impl Backlog {
             let pins = abandoned::protect(shared, key.1, pause, withheld.acquired, token).await;
             // A slow consumer acquires the records again with its first request after their lock has ended. Its response then has
             // little time for reads, so the values must outlast the cache's usual age.
-            if let Some(_pins) = pins.filter(|_| is_consumer_late) {
+            if is_consumer_late && let Some(_pins) = pins {
                 tokio::time::sleep(timeout.saturating_add(lock_timeout)).await;
             }
         });
@@ -179,8 +179,10 @@ impl Backlog {
         if entry.acquired_at.elapsed() >= SLOW_AFTER {
             self.window = self.window.div_ceil(2);
         }
-        let topic = entry.topic.as_ref().filter(|_| is_blocked);
-        let pause = topic.map(|topic| shared.share_pauses.pause(&entry.key, topic));
+        let pause = match &entry.topic {
+            Some(topic) if is_blocked => Some(shared.share_pauses.pause(&entry.key, topic)),
+            _ => None,
+        };
         let mut withheld = entry.withheld.lock();
         if withheld.is_some() {
             *withheld = remaining.map(|acquired| Withheld { acquired, pause });

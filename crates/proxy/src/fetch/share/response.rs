@@ -124,7 +124,7 @@ impl TrackedShareFetch {
                 .resize_window(acquired, value_bytes, response_bytes);
             let refused = self.refused.iter();
             changed.extend(refused.map(|(partition, why)| (*partition, ShareEntry::Refused(*why))));
-            if let Some(at) = self.empty_response_at.filter(|_| !has_records) {
+            if !has_records && let Some(at) = self.empty_response_at {
                 tokio::time::sleep_until(at.into()).await;
             }
             response.splice(&frame, changed, &shared.advertised)
@@ -200,12 +200,13 @@ impl TrackedShareFetch {
             let is_inspected = expects_tickets
                 || is_unknown
                 || (topic.is_some() && (is_in_doubt || records.is_from_backlog));
-            let claims = job.shared.claims.as_ref().filter(|_| is_inspected);
-            let candidate = claims.and_then(|claims| {
+            let candidate = if is_inspected && let Some(claims) = &job.shared.claims {
                 records
                     .acquired
                     .candidate(entry, records.partition, topic.clone(), claims)
-            });
+            } else {
+                None
+            };
             if candidate.is_some() && !records.is_from_backlog {
                 let key = (Arc::clone(&self.group), records.partition);
                 backlog.insert(

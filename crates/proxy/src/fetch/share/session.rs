@@ -391,8 +391,8 @@ fn refusal(id: TopicId, ctx: &mut Context) -> Option<ShareRefusal<'static>> {
 fn compaction(topic: &ClaimTopic, shared: &Shared) -> Compaction {
     let actions = [topic.rules.on_missing, topic.rules.on_corrupt];
     let may_skip = topic.expects_tickets && actions != [UnredeemedAction::Pass; 2];
-    let claims = shared.claims.as_ref().filter(|_| may_skip);
-    claims.map_or(Compaction::Disabled, |claims| {
-        claims.compaction(&shared.cluster, topic)
-    })
+    match &shared.claims {
+        Some(claims) if may_skip => claims.compaction(&shared.cluster, topic),
+        _ => Compaction::Disabled,
+    }
 }

@@ -29,9 +29,10 @@ pub(super) fn subject(message: &[u8]) -> Option<String> {
         .next()?;
     let (scheme, token) = std::str::from_utf8(value).ok()?.split_once(' ')?;
     let mut parts = token.trim().trim_end_matches('.').split('.');
-    let claims = parts
-        .nth(1)
-        .filter(|_| scheme.eq_ignore_ascii_case("bearer") && parts.count() <= 1)?;
+    let claims = parts.nth(1)?;
+    if !scheme.eq_ignore_ascii_case("bearer") || parts.count() > 1 {
+        return None;
+    }
     let claims: serde_json::Value = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
     Some(
         claims

@@ -277,16 +277,18 @@ impl Ledger {
 
     /// Takes memory for work that cannot wait, ahead of all waiters. Its request already holds `own_bytes` of the pool.
     pub(super) fn take_free(self: &Arc<Self>, bytes: usize, own_bytes: usize) -> Option<Ticket> {
-        let (mut accounts, need) = (self.accounts.lock(), Need::work(bytes));
+        let mut accounts = self.accounts.lock();
+        let need = Need::work(bytes);
         let fits = accounts.held_bytes() <= own_bytes
             || accounts.committed_bytes(need)
                 <= self
                     .capacity_bytes
                     .max(accounts.committed_bytes(Need::work(0)));
-        fits.then(|| {
-            accounts.add(need);
-            self.ticket(need, None)
-        })
+        if !fits {
+            return None;
+        }
+        accounts.add(need);
+        Some(self.ticket(need, None))
     }
 
     /// Joins the queue.

@@ -99,7 +99,7 @@ impl Evaluator {
         let is_held = keys
             .iter()
             .any(|key| errors.would_overtake(key, batch, begun));
-        if let Some(key) = keys.into_iter().next_back().filter(|_| is_held) {
+        if is_held && let Some(key) = keys.into_iter().next_back() {
             self.failed.insert_held(key, batch);
         }
         is_held

@@ -153,7 +153,7 @@ impl Evaluator {
             let subject = subject(measured, batch, learned);
             let refusal = (self.message(id, enforcement, violation, subject))
                 .notes(self.batch_notes(measured))
-                .notes(note.clone().filter(|_| !is_additional))
+                .notes(if is_additional { None } else { note.clone() })
                 .notes(cost)
                 .build();
             if is_additional {

@@ -337,7 +337,10 @@ impl Case {
             && self.refused.record.gate == Gate::Batch
             && self.world.is_compressible
             && rule["remedy"].is_null();
-        let Some(mut compressed) = self.world.compressed().filter(|_| applies) else {
+        if !applies {
+            return Ok(());
+        }
+        let Some(mut compressed) = self.world.compressed() else {
             return Ok(());
         };
         compressed.records[0][1] += 100;

@@ -106,7 +106,7 @@ fn known_violation(rule: &CodecRule, measured: &Measured) -> Option<Violation> {
     let records = measured.header.records_count.unsigned_abs();
     let growth_bytes = RewrittenBatch::max_growth_bytes(records).saturating_mul(records.into());
     let is_over = size.bytes().saturating_sub(growth_bytes) > rule.above_bytes;
-    rule.violation(size).filter(|_| is_over)
+    if is_over { rule.violation(size) } else { None }
 }
 
 /// Upholds a violation, unless the rule exempts incompressible batches and this is one.

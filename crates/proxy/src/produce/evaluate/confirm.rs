@@ -136,8 +136,10 @@ impl Evaluator {
                     needs_confirmation = true;
                     if let Some(topic_to_confirm) = topics.get_mut(&topic.name) {
                         topic_to_confirm.is_partition_unknown = true;
-                        topic_to_confirm.id = topic.known.as_ref().map(|known| known.id);
-                        topic_to_confirm.id = topic_to_confirm.id.filter(|_| is_by_id);
+                        topic_to_confirm.id = match &topic.known {
+                            Some(known) if is_by_id => Some(known.id),
+                            _ => None,
+                        };
                     }
                 }
                 // The broker does not know a family's limit, so that limit holds like a rule.

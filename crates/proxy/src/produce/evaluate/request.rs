@@ -94,7 +94,9 @@ impl Evaluator {
             apply_verifications(&mut self.evaluated, &self.ticket_topics, verifications);
         }
         self.check_tagged_fields()?;
-        if let Some(ids) = unknown_ids.filter(|_| progress.resolution == Resolution::Cached) {
+        if let Some(ids) = unknown_ids
+            && progress.resolution == Resolution::Cached
+        {
             return Ok(Some(Phase::ResolvingIds(Vec::from_iter(ids))));
         }
         // Look each topic up once, so that a limit set at its creation applies from the first batch.

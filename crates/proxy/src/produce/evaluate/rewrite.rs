@@ -61,7 +61,7 @@ impl Evaluator {
             .checked_div(self.evaluated.len() as u64)
             .unwrap_or(0);
         let mut attempts = std::mem::take(&mut self.attempts);
-        let candidate = |evaluated: &Evaluated| {
+        let mut candidate = |evaluated: &Evaluated| {
             let (measured, violation) = evaluated.outcome.violation()?;
             let topic = &measured.topic;
             let partition_entry = evaluated.partition_entry;
@@ -86,8 +86,12 @@ impl Evaluator {
             let key = layout
                 .topic_key(frame, layout.topics.get(evaluated.topic_entry)?)
                 .ok()?;
-            let attempt = (kind == RewriteKind::Divert)
-                .then(|| attempts.current(key, entry.index, || self.shared.next_id()));
+            let attempt = match kind {
+                RewriteKind::Divert => {
+                    Some(attempts.current(key, entry.index, || self.shared.next_id()))
+                }
+                RewriteKind::Offload => None,
+            };
             Some(ToRewrite {
                 attempt,
                 kind,
@@ -110,7 +114,10 @@ impl Evaluator {
                 timeout_ms: layout.timeout_ms,
             })
         };
-        let batches = self.evaluated.iter().filter_map(candidate).collect();
+        let mut batches = Vec::new();
+        for evaluated in &self.evaluated {
+            batches.extend(candidate(evaluated));
+        }
         self.attempts = attempts;
         batches
     }
@@ -133,7 +140,10 @@ impl Evaluator {
     fn recent_limit(&self, topic: &TopicHandle) -> Option<LearnedBatchLimit> {
         let age = topic.known.as_ref()?.limits_age()?;
         let max_age = (self.shared.refresh_interval).saturating_mul(RECENT_REFRESH_INTERVALS);
-        topic.own_limit().filter(|_| age <= max_age)
+        if age > max_age {
+            return None;
+        }
+        topic.own_limit()
     }
 }
 

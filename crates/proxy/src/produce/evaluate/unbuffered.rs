@@ -42,10 +42,7 @@ pub(super) fn evaluate_unbuffered(
         .leaving_own_to_broker(by_rules_only || batch.is_none() || header.is_transactional());
     let policy = &topic.policy;
     let would_rewrite = policy.side_topic.is_some() || policy.offload.is_some();
-    if let Some(violation) = learned
-        .judge(policy, &measured.facts)
-        .filter(|_| !would_rewrite)
-    {
+    if !would_rewrite && let Some(violation) = learned.judge(policy, &measured.facts) {
         return Outcome::Over(measured, violation);
     }
     let limits = ContentLimits {

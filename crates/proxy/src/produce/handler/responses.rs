@@ -109,9 +109,9 @@ impl ProduceHandler {
             None => Some(response),
         };
         if let Some((merged, _)) = &mut self.merged {
-            response
-                .into_iter()
-                .for_each(|response| merged.add(response));
+            if let Some(response) = response {
+                merged.add(response);
+            }
             return Ok(None);
         }
         Ok(response.map(|response| response.encode(version).into()))

@@ -308,8 +308,10 @@ fn cause(
 
 /// Returns the advice to make room for the producer's batches, if smaller ones would end the offloading of its topic.
 fn room(sent: &SentBatch, library: Option<Library>) -> Option<String> {
-    sent.topic.policy.offload.as_ref()?;
-    room_for_offloading(library, sent.wire_bytes).filter(|_| sent.records > 1)
+    if sent.topic.policy.offload.is_none() || sent.records <= 1 {
+        return None;
+    }
+    room_for_offloading(library, sent.wire_bytes)
 }
 
 /// Returns advice to send less, followed by `alternative`. For a batch of several records, it is unknown whether a

@@ -97,13 +97,15 @@ impl Reply {
 
     /// Takes the request for the next part, if one remains.
     pub(crate) fn next_request(&mut self) -> Option<(Vec<Bytes>, SentBatches)> {
-        self.rewritten.iter_mut().find_map(|batch| {
-            let (header, request) = batch.later.pop_front()?;
-            batch.in_flight =
-                batch.in_flight.end..batch.in_flight.end.saturating_add(header.records_count);
-            let measured = Measured::new(&batch.topic, header, batch.topic.learned());
-            Some((request, SentBatches::of(measured.sent(batch.partition))))
-        })
+        let batch = self
+            .rewritten
+            .iter_mut()
+            .find(|batch| !batch.later.is_empty())?;
+        let (header, request) = batch.later.pop_front()?;
+        batch.in_flight =
+            batch.in_flight.end..batch.in_flight.end.saturating_add(header.records_count);
+        let measured = Measured::new(&batch.topic, header, batch.topic.learned());
+        Some((request, SentBatches::of(measured.sent(batch.partition))))
     }
 
     /// Returns the client's response. If a partition was repeated, the broker's error comes before sizegate's.

@@ -161,7 +161,8 @@ pub(super) async fn write(
     copies: Copies,
     rewrite: &Rewrite,
 ) -> Result<Lease, Obstacle> {
-    let (shared, Copies { batches, memory }) = (&rewriter.shared, copies);
+    let shared = &rewriter.shared;
+    let Copies { batches, memory } = copies;
     if let Moved::Records(diverted) = &rewrite.moved {
         let writing = shared.side_writer.write(
             &diverted.side_topic,

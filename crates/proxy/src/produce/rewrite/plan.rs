@@ -207,7 +207,10 @@ fn opened_bytes(batch: &[u8], max_bytes: u64, decoders: &mut Decoders) -> u64 {
 fn close_bound(batch: &[u8], max_bytes: u64) -> Option<u64> {
     let codec = BatchHeader::read(batch).ok()?.codec()?;
     let payload = batch.get(BATCH_HEADER_BYTES..)?;
-    let bound = upper_bound(codec, payload).filter(|_| codec != Codec::None)?;
+    if codec == Codec::None {
+        return None;
+    }
+    let bound = upper_bound(codec, payload)?;
     let is_close =
         bound.is_exact || bound.at_most <= (payload.len() as u64).saturating_mul(MAX_BOUND_RATIO);
     (is_close && bound.at_most <= max_bytes).then_some(bound.at_most)

@@ -184,9 +184,10 @@ async fn refresh(cluster: &Cluster, name: &str, node_id: Option<i32>) -> Option<
     match found {
         Lookup::Found(topic) => {
             let max_age = MAX_SETTINGS_AGE.saturating_add(clock::since(began));
-            let read = match early.filter(|_| cached.is_some_and(|it| Arc::ptr_eq(&it, &topic))) {
-                Some(read) => read,
-                None => cluster.read_limits(&topic, node_id, max_age).await,
+            let is_same_topic = cached.is_some_and(|it| Arc::ptr_eq(&it, &topic));
+            let read = match early {
+                Some(read) if is_same_topic => read,
+                _ => cluster.read_limits(&topic, node_id, max_age).await,
             };
             match read {
                 // The cache has replaced or forgotten the topic.

@@ -121,16 +121,16 @@ impl BrokerErrors {
         if begun.is_some_and(|begun| Some(begun) <= self.oldest) {
             return;
         }
-        self.memory_bytes = 0;
-        self.topics.retain(|key, errors| {
+        for errors in self.topics.values_mut() {
             errors.retain(|_, at| begun.is_some_and(|begun| *at >= begun));
-            if !errors.is_empty() {
-                let bytes = total([topic_bytes(key), errors.len().saturating_mul(ENTRY_BYTES)]);
-                self.memory_bytes.increase_by(bytes);
-            }
-            !errors.is_empty()
-        });
-        self.oldest = begun.filter(|_| !self.topics.is_empty());
+        }
+        self.topics.retain(|_, errors| !errors.is_empty());
+        self.memory_bytes = 0;
+        for (key, errors) in &self.topics {
+            let bytes = total([topic_bytes(key), errors.len().saturating_mul(ENTRY_BYTES)]);
+            self.memory_bytes.increase_by(bytes);
+        }
+        self.oldest = if self.topics.is_empty() { None } else { begun };
     }
 }
 

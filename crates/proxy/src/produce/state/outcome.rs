@@ -237,7 +237,11 @@ impl Measured {
     /// Returns the facts without a declared length that the data has disproved.
     pub(crate) fn facts_for_report(&self) -> BatchFacts {
         BatchFacts {
-            seen: self.facts.seen.filter(|_| !self.has_false_lengths),
+            seen: if self.has_false_lengths {
+                None
+            } else {
+                self.facts.seen
+            },
             ..self.facts
         }
     }

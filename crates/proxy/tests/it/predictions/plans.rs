@@ -50,7 +50,9 @@ impl Mixed {
         config.remove("memory");
         let rules = config["rules"].as_array_mut().unwrap();
         rules.retain(|rule| rule["name"] != "client");
-        if let Some(rule) = rules.first_mut().filter(|_| random.one_in(3)) {
+        if let Some(rule) = rules.first_mut()
+            && random.one_in(3)
+        {
             rule["codecs"] = json!({"allow": [random.choose(Codec::ALL)], "above": 5_000, "unless_incompressible": false});
         }
         let records = random.choose(&[1, 3, 20, 60]);

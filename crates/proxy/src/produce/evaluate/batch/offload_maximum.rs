@@ -22,11 +22,10 @@ impl BatchEvaluator<'_> {
     ) -> Stop {
         let topic = batch.topic;
         let policy = &batch.topic.policy;
-        let Some(limit) = policy
-            .offload_maximum
-            .as_ref()
-            .filter(|_| self.has_threshold && first.unreadable.is_none())
-        else {
+        if !self.has_threshold || first.unreadable.is_some() {
+            return Stop::Over(first);
+        }
+        let Some(limit) = &policy.offload_maximum else {
             return Stop::Over(first);
         };
         let limits = ContentLimits {

@@ -163,13 +163,15 @@ fn fits_converted(
     let placeholders = oversized.placeholders.iter();
     let mut bytes = placeholders.map(|it| it.bytes as u64).sum::<u64>();
     let mut start = 0;
-    gaps.chain(std::iter::once(records.len()..records.len()))
-        .all(|gap| {
-            let run = records.get(start..gap.start).unwrap_or_default();
-            start = gap.end;
-            bytes = bytes.saturating_add(size_alone(run, codec, limit_bytes).bytes());
-            bytes <= converted_limit_bytes(limit_bytes)
-        })
+    for gap in gaps.chain(std::iter::once(records.len()..records.len())) {
+        let run = records.get(start..gap.start).unwrap_or_default();
+        start = gap.end;
+        bytes = bytes.saturating_add(size_alone(run, codec, limit_bytes).bytes());
+        if bytes > converted_limit_bytes(limit_bytes) {
+            return false;
+        }
+    }
+    true
 }
 
 /// Fills each part with up to `records_bytes` before compression. Returns `None` if one is too large, or has several records

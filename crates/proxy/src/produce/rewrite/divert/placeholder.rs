@@ -124,7 +124,8 @@ pub(super) fn text(
     settings: &Settings,
     batch: &ToRewrite,
 ) -> Result<Option<Arc<str>>, DivertError> {
-    let (topic, Some(text)) = (&batch.topic.name, &batch.topic.policy.placeholder) else {
+    let topic = &batch.topic.name;
+    let Some(text) = &batch.topic.policy.placeholder else {
         return Ok(None);
     };
     match settings.of(batch, topic) {

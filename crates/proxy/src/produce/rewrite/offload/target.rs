@@ -104,8 +104,11 @@ pub(super) fn is_stored_unchanged(job: &Job, open: &OpenBatch, largest_record_by
     else {
         return false;
     };
-    let decompressed = topic.learned().and_then(|it| it.decompressed_limit_bytes());
-    let decompressed = decompressed.filter(|_| facts.codec != Some(Codec::None));
+    let decompressed = if facts.codec == Some(Codec::None) {
+        None
+    } else {
+        topic.learned().and_then(|it| it.decompressed_limit_bytes())
+    };
     let fits_converted = || match topic.compression_type_at(node.as_deref()) {
         Some(CompressionType::Stored(codec)) if Some(codec) != facts.codec => {
             let max_bytes = match codec {
