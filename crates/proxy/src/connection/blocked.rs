@@ -78,7 +78,7 @@ impl Peers {
             return;
         }
         let elapsed = |since: Option<Instant>| {
-            since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
+            since.map_or_default(|since| now.saturating_duration_since(since))
         };
         blocked.unread = elapsed(client);
         blocked.reads_in_bursts = self.client.has_bursts;

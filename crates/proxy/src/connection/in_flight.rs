@@ -6,7 +6,6 @@
 //! A split request has one for each part, between two markers, whatever its `acks`.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -141,9 +140,9 @@ impl From<SaslIdentity> for Awaited {
 }
 
 /// Serves handlers that keep no state for a response.
-impl From<Infallible> for Awaited {
-    fn from(never: Infallible) -> Self {
-        match never {}
+impl From<!> for Awaited {
+    fn from(never: !) -> Self {
+        never
     }
 }
 

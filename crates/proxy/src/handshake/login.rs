@@ -10,8 +10,6 @@
 //!
 //! Invariant: until the connection is admitted, a request that sizegate would inspect is not read beyond its header.
 
-use std::convert::Infallible;
-
 use crate::pipeline::{Close, Context, Login, LoginCheck, Outbox, Probe};
 
 /// The facts that a request depends on.
@@ -26,11 +24,7 @@ pub(crate) struct Prerequisites {
 }
 
 /// Lets a request start, or sends the probe. Returns `false` if the caller must wait for the probe's response.
-pub(crate) fn admit(
-    request: Prerequisites,
-    ctx: &mut Context,
-    out: &mut impl Outbox<Infallible>,
-) -> bool {
+pub(crate) fn admit(request: Prerequisites, ctx: &mut Context, out: &mut impl Outbox<!>) -> bool {
     match ctx.login_check {
         LoginCheck::Pending => {}
         LoginCheck::Probing => return false,

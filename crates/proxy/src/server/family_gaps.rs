@@ -195,7 +195,7 @@ fn suffix(fix: Option<(String, Option<String>)>) -> String {
     let Some((text, command)) = fix else {
         return String::new();
     };
-    let command = command.map_or_else(String::new, |command| format!(", or run `{command}`"));
+    let command = command.map_or_default(|command| format!(", or run `{command}`"));
     format!("; {text}{command}")
 }
 

@@ -105,7 +105,7 @@ impl Backlog {
     pub(super) fn locked_for(&self, partition: &SharePartition) -> Duration {
         self.partitions
             .get(partition)
-            .map_or(Duration::ZERO, |entry| entry.acquired_at.elapsed())
+            .map_or_default(|entry| entry.acquired_at.elapsed())
     }
 
     /// Returns the memory that the withheld records use.

@@ -29,5 +29,5 @@ pub(super) fn to_authorize(outcomes: &mut [Evaluated], progress: &Progress) -> V
             ),
         }
     }
-    unchecked.map_or_else(Vec::new, Vec::from_iter)
+    unchecked.map_or_default(Vec::from_iter)
 }

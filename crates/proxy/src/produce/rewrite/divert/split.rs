@@ -110,10 +110,7 @@ pub(crate) fn split(
         moved,
         largest_record_bytes: largest_record_bytes(&open),
     };
-    Ok((
-        rewrite,
-        copies.map_or_else(Vec::new, |copies| copies.finished),
-    ))
+    Ok((rewrite, copies.map_or_default(|copies| copies.finished)))
 }
 
 /// Returns the violation of a record that fits into no part. `limits` are those on its size as it is sent and as it is stored.
