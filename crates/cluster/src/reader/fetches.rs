@@ -96,7 +96,8 @@ impl Service for Fetches {
                 .div_ceil(Self::MAX_IN_FLIGHT as u64);
             room_bytes = question.max_bytes.max(part_bytes as u32);
         }
-        // The partitions' own limits can add up to more than the question allows. Only the request's `max_bytes` caps their total.
+        // The partitions' own limits can add up to more than the question allows. Only the request's `max_bytes`
+        // caps their total.
         let limits = question.partitions.iter();
         let limits = limits.map(|it| it.partition_max_bytes.cast_unsigned());
         if limits.fold(0, u32::saturating_add) > question.max_bytes {

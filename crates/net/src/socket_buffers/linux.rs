@@ -46,8 +46,8 @@ mod options {
 /// Makes the handshake agree on the smallest window scale that allows for `max_bytes`. Returns whether it has unlocked the
 /// receive buffer, which needs Linux 5.14.
 ///
-/// The kernel rounds a window up to a multiple of its scale factor. With a larger scale, short writes would overfill a narrow socket that is not
-/// being read, and the sender would wait seconds to retransmit them.
+/// The kernel rounds a window up to a multiple of its scale factor. With a larger scale, short writes would overfill a narrow
+/// socket that is not being read, and the sender would wait seconds to retransmit them.
 pub(super) fn allow_widening(socket: &impl AsFd, max_bytes: usize) -> bool {
     setsockopt(socket, WindowClamp, &max_bytes).is_ok()
         && setsockopt(socket, BufferLock, &0).is_ok()

@@ -80,8 +80,8 @@ impl Distances {
         self.state.lock().brokers.insert(node_id, Distance::Distant);
     }
 
-    /// Returns whether every live broker is known to be near, and no former broker is distant. Live brokers that are not known to be
-    /// near are measured in the background.
+    /// Returns whether every live broker is known to be near, and no former broker is distant. Live brokers that are not
+    /// known to be near are measured in the background.
     pub(super) fn are_all_near(&self, live: &[(i32, Option<HostPort>)]) -> bool {
         let mut state = self.state.lock();
         let unconfirmed: Vec<_> = live
