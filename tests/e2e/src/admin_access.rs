@@ -3,12 +3,9 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
 use sizegate_test_support::scripted::Broker;
-use sizegate_test_support::{Connection, Part, Sizegate, batch_of_bytes, eventually};
-
-pub const HANG_TIMEOUT: Duration = Duration::from_mins(2);
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Sizegate, batch_of_bytes, eventually};
 
 pub struct Reply {
     pub status: u16,

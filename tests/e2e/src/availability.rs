@@ -5,7 +5,3 @@ pub mod brokers;
 mod connections;
 mod moves;
 mod slow_tls;
-
-use std::time::Duration;
-
-pub const HANG_TIMEOUT: Duration = Duration::from_mins(1);

@@ -8,9 +8,11 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::fixtures::tickets::{
-    HANG_TIMEOUT, SECRET, TOPIC, TicketFixture, VERSION, broker, fetch, request, response, values,
+    SECRET, TOPIC, TicketFixture, VERSION, broker, fetch, request, response, values,
 };
-use sizegate_test_support::{Connection, Record, Sizegate, batch, env_number, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Record, Sizegate, batch, env_number, eventually,
+};
 use sizegate_ticket::{Digest, ObjectForm, Ticket};
 
 /// Returns the proxy's memory budget in bytes: 64 MiB, unless `CLAIM_BUDGET_MIB` overrides it.

@@ -10,14 +10,11 @@ use std::fs;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr as SocketName, UnixDatagram};
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use sizegate_test_support::certs::Certs;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::{Sizegate, ports, programs, unique};
-
-pub const HANG_TIMEOUT: Duration = Duration::from_mins(1);
+use sizegate_test_support::{HANG_TIMEOUT, Sizegate, ports, programs, unique};
 
 pub fn check(arguments: &[&str], env: &[(&str, String)]) -> Output {
     Command::new(program())

@@ -7,14 +7,12 @@ pub mod startable;
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(90);
 pub const MINIMAL: &str = "cluster: {bootstrap_servers: ['127.0.0.1:1']}\n";
 
 /// Returns a loopback address that is reserved for this process and on which nothing listens.

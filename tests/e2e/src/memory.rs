@@ -4,7 +4,6 @@
 
 use std::sync::OnceLock;
 use std::thread;
-use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_protocol::vocabulary::Codec;
@@ -12,11 +11,10 @@ use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::inspect::make::{batch, batch_of, value};
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::sizegate::Builder;
-use sizegate_test_support::{Connection, ErrorKind, Part, Sizegate, Topic, eventually, scripted};
+use sizegate_test_support::{
+    Connection, ErrorKind, HANG_TIMEOUT, Part, Sizegate, Topic, eventually, scripted,
+};
 use tokio_util::sync::CancellationToken;
-
-/// The timeout that keeps a failing test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn topics() -> [(&'static str, i32, u64); 1] {
     [("orders", 4, 200_000_000)]

@@ -3,14 +3,10 @@
 use std::collections::HashSet;
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::Duration;
 
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::{Connection, Sizegate, eventually, ports};
-
-/// The timeout that keeps a failing test from hanging.
-pub const HANG_TIMEOUT: Duration = Duration::from_mins(1);
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Sizegate, eventually, ports};
 
 pub fn check(yaml: &str, arguments: &[&str]) -> (i32, String, String) {
     let dir = tempfile::TempDir::new().unwrap();

@@ -1,9 +1,9 @@
 //! Tests that a client receives all of a fragmented response, even if shutdown begins between two fragments.
 
 use sizegate_test_support::fixtures::pieces::{
-    HANG_TIMEOUT, SplittingBroker, Waiting, assert_all_receive_expected, request,
+    SplittingBroker, Waiting, assert_all_receive_expected, request,
 };
-use sizegate_test_support::{Connection, Sizegate};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Sizegate};
 
 #[test]
 fn sigterm_during_a_partly_received_response_still_delivers_every_byte() {

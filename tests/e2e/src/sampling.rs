@@ -10,11 +10,10 @@ use sizegate_test_support::batch::{Batch, compress};
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::inspect::make;
 use sizegate_test_support::scripted::{Broker, Step, produce_response};
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually};
 
 use crate::suggest::{check, sizegate, stdout};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const ORDERS: (&str, &str) = ("topic", "orders");
 const ALWAYS: &str = "inspection: {decode: always}";
 /// The broker answers these partitions with `INVALID_RECORD (87)`, with `NOT_LEADER_OR_FOLLOWER (6)`, and in two pieces.

@@ -8,13 +8,14 @@ use serde_json::json;
 use sizegate::admin;
 use sizegate::admin::Readiness;
 use sizegate_advice::explain::BadQuestion;
+use sizegate_test_support::HANG_TIMEOUT;
 use sizegate_test_support::clock::StoppedClock;
 use sizegate_test_support::ports::free_ports;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio_util::sync::CancellationToken;
 
-use super::{Fixed, HANG_TIMEOUT, Response, Server, proxy, state, state_of, view};
+use super::{Fixed, Response, Server, proxy, state, state_of, view};
 
 /// An explain request is slow if there are ten thousand rules. It must not block the admin server's thread, because that
 /// thread also accepts client connections.

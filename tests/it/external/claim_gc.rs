@@ -15,15 +15,17 @@ use sizegate_test_support::command::{CommandOutput, sizegate};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually, unique,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
+    eventually, unique,
 };
 use sizegate_ticket::{Namespace, OpenBatch, Ticket};
 use tokio_util::sync::CancellationToken;
 
 use crate::control_plane::{runtime, unpolled};
 
+/// The time after which a test continues even if `gc` has deleted too few objects.
+const MAX_DELETION_WAIT: Duration = Duration::from_mins(1);
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 struct Setup {
     kafka: &'static Kafka,
@@ -388,9 +390,9 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
                 let done = setup.gc(&["--apply", "--trash-for", "1s"], 0);
                 let all = moved.iter_mut().zip(count(&done));
                 all.for_each(|(sum, n)| *sum += n);
-                // If too few objects have been deleted after half the timeout, stop waiting anyway, so that the assertions
+                // If too few objects have been deleted in time, stop waiting anyway, so that the assertions
                 // below can report any lost objects.
-                let is_in_vain = began.elapsed() > HANG_TIMEOUT / 2;
+                let is_in_vain = began.elapsed() > MAX_DELETION_WAIT;
                 (moved[2] >= 60 && (moved[4] >= 30 || is_in_vain)).then_some(())
             },
         );

@@ -1,14 +1,20 @@
 //! Tests the control plane against a real Kafka cluster: limits and their sources, changes, lookups, per-broker defaults
 //! and outages.
 
+use std::time::Duration;
+
 use sizegate_cluster::{LimitsError, Lookup};
 use sizegate_policy::settings::{Setting, SettingSource};
 use sizegate_protocol::vocabulary::{Codec, CompressionType, LimitSource};
-use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, eventually};
+use sizegate_test_support::{
+    HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, eventually,
+};
 use uuid::Uuid;
 
-use crate::external::control_plane::{HANG_TIMEOUT, Running};
+use crate::external::control_plane::Running;
 
+/// The age up to which a cached limit counts as known.
+const MAX_CACHE_AGE: Duration = Duration::from_mins(1);
 /// A refresh interval that is longer than the test, so that only an on-demand lookup can observe a change.
 const NO_REFRESH: (&str, &str) = ("CLUSTER__ADMIN__REFRESH_INTERVAL", "1h");
 
@@ -169,7 +175,7 @@ fn default_limits_are_tracked_per_broker() {
     for (node_id, limit) in [(1, 900_000), (2, 800_000)] {
         let known = running
             .cluster
-            .known_limits(&topic, Some(node_id), HANG_TIMEOUT)
+            .known_limits(&topic, Some(node_id), MAX_CACHE_AGE)
             .unwrap();
         assert_eq!(known.batch_limit(), Some((limit, LimitSource::Broker)));
     }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -15,12 +14,9 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use sizegate_cluster::PartitionRange;
 use sizegate_test_support::client::{produce_request, text};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, SharedResource, Sizegate, Topic,
-    admin, batch, batch_of_bytes, eventually, ports, unique,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, SharedResource,
+    Sizegate, Topic, admin, batch, batch_of_bytes, eventually, ports, unique,
 };
-
-/// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Three brokers, the proxy and one topic. Each broker leads at least one of the topic's partitions.
 struct Trio {

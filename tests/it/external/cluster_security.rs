@@ -8,9 +8,9 @@ use sizegate_test_support::fixtures::secured::{
     DESCRIBE, DESCRIBE_CONFIGS, SESSION, allow, secured_kafka,
 };
 use sizegate_test_support::kafka::{ACL_TEST_USER, PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
-use sizegate_test_support::{Connection, Kafka, Part, Record, batch, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Kafka, Part, Record, batch, eventually};
 
-use crate::external::control_plane::{HANG_TIMEOUT, Running};
+use crate::external::control_plane::Running;
 
 const ATTEMPTS: usize = 8;
 

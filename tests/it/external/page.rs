@@ -23,15 +23,13 @@ use sizegate_test_support::claims::{
 };
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
-    eventually,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
+    Topic, batch, eventually,
 };
 use uuid::Uuid;
 
 const EVENTS: &str = "library.events";
 const PAYMENTS: &str = "payments";
-/// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The timeout for a whole browser script, which can take minutes on a busy machine.
 const BROWSING: Duration = Duration::from_mins(15);
 const REMEDY: &str = "Put the document in the object store and its address in the event: https://wiki.example/events";

@@ -3,7 +3,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use sizegate_test_support::command::shell;
 use sizegate_test_support::guide::{Guide, is_abridged};
@@ -11,12 +10,11 @@ use sizegate_test_support::kafka::{SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, http, ports, programs,
+    HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, http, ports, programs,
 };
 
 use crate::readme::document;
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The addresses in the guide, which the test replaces with its own.
 const KAFKA: &str = "localhost:9092";
 const SIZEGATE: &str = "localhost:19092";

@@ -2,8 +2,6 @@
 //!
 //! A broker acknowledges a change before it applies it. These functions return only once the addressed broker has applied theirs.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -38,9 +36,8 @@ use kafka_protocol::messages::{
 };
 
 use super::client::{Connection, Topic, text};
-use super::{eventually, unique};
+use super::{HANG_TIMEOUT, eventually, unique};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// The codes of `ConfigResource.Type`.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

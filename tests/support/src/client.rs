@@ -19,8 +19,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use uuid::Uuid;
 
-/// The timeout for a response. It only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
+use crate::HANG_TIMEOUT;
+
+/// The time for a response to begin. A Fetch request with a longer `max_wait_ms` therefore fails its
+/// test unless it is answered early.
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A topic's name and id. Produce uses the name up to v12, and the id from v13.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -180,7 +183,7 @@ impl Connection {
 
     /// Reads the next frame and returns it without its length prefix.
     pub fn read_frame(&mut self) -> Result<Vec<u8>, ErrorKind> {
-        self.read_frame_within(HANG_TIMEOUT)
+        self.read_frame_within(RESPONSE_TIMEOUT)
     }
 
     /// Reads the next frame like [`Self::read_frame`], but waits at most `limit` for it to begin.

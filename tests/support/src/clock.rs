@@ -1,17 +1,18 @@
 //! Stops Tokio's clock, so that no timeout expires in a test with real sockets.
 
 use std::sync::mpsc;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The real time after which the clock runs again, so that a test that waits for a timer fails instead of hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(5);
+use crate::HANG_TIMEOUT;
 
 /// A guard that stops the current runtime's clock.
 ///
 /// A paused clock alone jumps to the next timer whenever the runtime waits for a socket. It does not jump while a blocking task
 /// is running.
+///
+/// The clock runs again after [`HANG_TIMEOUT`] of real time, so that a test that waits for a timer
+/// fails instead of hanging.
 pub struct StoppedClock {
     stopped_at: Instant,
     _blocking_task: mpsc::Sender<()>,

@@ -2,10 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
-/// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
+use crate::HANG_TIMEOUT;
 
 /// Sends `GET path` and returns the status and body. Fails if the connection fails or the response head is incomplete.
 pub fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {

@@ -6,7 +6,6 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,10 +19,10 @@ use crate::client::text;
 use crate::kafka::oauth_server_address;
 use crate::process::{Supervised, new_dir};
 use crate::programs::{repo, script};
-use crate::{Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, eventually, http, unique};
-
-/// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
+use crate::{
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, eventually, http,
+    unique,
+};
 
 /// Returns the shared broker that uses [`options`]. The listeners at `sasl_bootstrap()` and `sasl_tls_bootstrap()` accept
 /// only OAUTHBEARER. The one at `bootstrap()` needs no authentication, so the helper methods of [`Kafka`] still work.

@@ -5,15 +5,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use super::kafka::Kafka;
 use super::process::{Supervised, new_dir};
 use super::programs::repo;
-use super::{eventually, http, ports};
+use super::{HANG_TIMEOUT, eventually, http, ports};
 
-/// A timeout that only keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The number of ports reserved for nodes, which leaves room for brokers that are added later.
 const NODE_PORTS: u16 = 6;
 

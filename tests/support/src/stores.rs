@@ -6,17 +6,14 @@ use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Mutex;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::process::{Supervised, new_dir};
 use super::programs::{self, Program};
 use super::store_link::StoreLink;
-use super::{eventually, http, ports, unique};
+use super::{HANG_TIMEOUT, eventually, http, ports, unique};
 
-/// A timeout that only keeps a test from hanging. It is long because Python starts slowly on a busy machine.
-const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 const KEY: &str = "access-key";
 pub const SECRET: &str = "secret-key-of-the-tests";
 

@@ -12,9 +12,9 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
 use sizegate_test_support::sizegate::Builder;
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually, ports};
-
-use super::HANG_TIMEOUT;
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually, ports,
+};
 
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 1_000_000)];
 const MESSAGE_TOO_LARGE: i16 = 10;

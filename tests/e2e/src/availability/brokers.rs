@@ -10,9 +10,7 @@ use sizegate_test_support::fixtures::bootstrap::{
     TOPICS, bootstrap, broker, hanging, with_metadata,
 };
 use sizegate_test_support::scripted::{Broker, Step};
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
-
-use super::HANG_TIMEOUT;
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually};
 
 pub fn becomes_unready(sizegate: &Sizegate, words: &str) {
     eventually(HANG_TIMEOUT, &format!("not ready: {words}"), || {

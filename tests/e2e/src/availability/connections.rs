@@ -9,9 +9,9 @@ use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::sizegate::{Metrics, program};
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually, http, ports};
-
-use super::HANG_TIMEOUT;
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually, http, ports,
+};
 
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 100_000_000)];
 

@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 
 use sizegate_test_support::fixtures::bootstrap::bootstrap;
 use sizegate_test_support::name::Name;
-use sizegate_test_support::{Connection, Sizegate, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Sizegate, eventually};
 
 use self::site::{Site, cluster_at, connect, produce, proxy, wait_for_cluster};
-use super::HANG_TIMEOUT;
 
 const OFTEN: &str = "admin: {refresh_interval: 1s}";
 /// With this interval, only the clients' connections and the health check can notice a move.

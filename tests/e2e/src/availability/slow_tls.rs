@@ -11,9 +11,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use sizegate_test_support::certs::Certs;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted::Broker;
-use sizegate_test_support::{Part, Record, Sizegate, batch, eventually};
-
-use super::HANG_TIMEOUT;
+use sizegate_test_support::{HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually};
 
 fn connect(address: &str, certs: &Certs) -> StreamOwned<ClientConnection, TcpStream> {
     let mut roots = RootCertStore::empty();

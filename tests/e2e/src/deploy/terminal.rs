@@ -5,9 +5,7 @@ use std::process::Command;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::{eventually, http, ports};
-
-use super::HANG_TIMEOUT;
+use sizegate_test_support::{HANG_TIMEOUT, eventually, http, ports};
 
 /// Runs a proxy on a terminal until it is ready, and returns its bootstrap port and its output. The `script` command from
 /// util-linux provides the terminal.

@@ -1,12 +1,12 @@
 //! Helpers for tests that change a topic's limit at the broker.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
-use sizegate_test_support::{Connection, Kafka, Part, Topic, batch_of_bytes, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Kafka, Part, Topic, batch_of_bytes, eventually,
+};
 
-pub const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// The maximum number of batches that may be sent before a changed limit takes effect. Sending them takes about a
 /// second on an idle machine. The tests count batches instead of time, so that they also pass on a busy machine.
 pub const SOON: usize = 100;

@@ -1,8 +1,8 @@
 //! Tests that a running proxy reloads when its admin token file or a store credential file changes.
 
-use sizegate_test_support::{Sizegate, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Sizegate, eventually};
 
-use super::{Folder, HANG_TIMEOUT};
+use super::Folder;
 
 #[test]
 fn rotated_token_and_store_option_files_trigger_one_reload_each() {

@@ -14,10 +14,9 @@ use kafka_protocol::messages::{ApiKey, BrokerId, MetadataRequest, MetadataRespon
 use sizegate_test_support::client::{produce_request, text};
 use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
 use sizegate_test_support::{
-    Connection, ErrorKind, Part, Record, Response, Sizegate, Topic, batch, eventually,
+    Connection, ErrorKind, HANG_TIMEOUT, Part, Record, Response, Sizegate, Topic, batch, eventually,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const RULE: &str = "rules: [{name: small, topics: [orders], limits: {record_bytes: 1000}}]";
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const MESSAGE_TOO_LARGE: i16 = 10;

@@ -9,11 +9,10 @@ use kafka_protocol::messages::{
 };
 use sizegate_test_support::scripted::{self, Broker, Cluster, Request, Step};
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch};
 
 use super::{TOPIC_AUTHORIZATION_FAILED, claim_check, large, objects, offloading};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const TOPICS: [(&str, i32, u64); 1] = [("scans", 1, 1_000_000)];
 
 #[test]

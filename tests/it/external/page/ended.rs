@@ -1,9 +1,9 @@
 //! Tests that the page stops asking for attention when a client's trouble has ended. The checks are in `tests/browser/ended.mjs`.
 
 use sizegate_test_support::admin::fetch_stored;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, Sizegate, eventually};
 
-use super::{BROWSING, HANG_TIMEOUT, assert_all_passed, connect, send};
+use super::{BROWSING, assert_all_passed, connect, send};
 
 #[test]
 fn a_consumer_that_was_stuck_needs_attention_for_ten_minutes() {

@@ -4,9 +4,11 @@ use std::fs;
 
 use sizegate_test_support::admin::move_partition;
 use sizegate_test_support::store_link::{Condition, StoreLink};
-use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually,
+};
 
-use super::{BROWSING, HANG_TIMEOUT, assert_all_passed, connect, send};
+use super::{BROWSING, assert_all_passed, connect, send};
 
 fn look(sizegate: &Sizegate, phase: &str, checks: usize, arguments: &[(&str, &str)]) {
     let mut browser = Program::browser("outages.mjs")

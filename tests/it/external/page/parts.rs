@@ -8,10 +8,10 @@ use sizegate_test_support::command::{CommandOutput, sizegate_without_config};
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::{
-    Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually, unique,
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually, unique,
 };
 
-use super::{BROWSING, HANG_TIMEOUT, assert_all_passed, connect, send};
+use super::{BROWSING, assert_all_passed, connect, send};
 
 const NOT_ENOUGH_REPLICAS: i16 = 19;
 const MESSAGE_TOO_LARGE: i16 = 10;

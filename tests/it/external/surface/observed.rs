@@ -6,7 +6,6 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -21,15 +20,13 @@ use sizegate_test_support::claims::{Claims, MISSING_OBJECTS_TOPIC, REDEEMED_TOPI
 use sizegate_test_support::client::text;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, admin, batch,
-    batch_of_bytes, eventually, http,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, admin,
+    batch, batch_of_bytes, eventually, http,
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::surface::snapshot;
 use crate::surface::snapshot::Entries;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 const SETTINGS: &str = "
 inspection: {decode: always}

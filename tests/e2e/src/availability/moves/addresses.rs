@@ -10,12 +10,11 @@ use kafka_protocol::messages::{ApiKey, BrokerId};
 use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::bootstrap::with_metadata;
 use sizegate_test_support::scripted::{Broker, Cluster, Request, Step, produce_response};
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually};
 use tokio_util::sync::CancellationToken;
 
 use super::site::{Site, TOPICS, cluster_at, connect, proxy};
 use super::{OFTEN, RARELY};
-use crate::availability::HANG_TIMEOUT;
 
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 

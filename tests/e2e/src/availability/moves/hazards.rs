@@ -3,16 +3,20 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, FindCoordinatorRequest};
 use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::bootstrap::{bootstrap, with_metadata};
 use sizegate_test_support::name::Name;
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually};
 
 use super::site::{Site, cluster_at, connect, mixed, produce, proxy, wait_for_cluster};
 use super::{OFTEN, RARELY, disconnect, start, warns};
-use crate::availability::HANG_TIMEOUT;
+
+/// The time for a reaction that must not wait for sizegate's timers: the five-minute login pause,
+/// and the minute between two moves to a rebuilt cluster.
+const MAX_REACTION_TIME: Duration = Duration::from_mins(1);
 
 /// Logs in and returns the connection with its cluster's id, or `None` if the connection is closed after the login.
 fn log_in(address: &str) -> Option<(Connection, String)> {
@@ -26,7 +30,7 @@ fn log_in(address: &str) -> Option<(Connection, String)> {
 
 /// Waits for this many failed logins in all. After five at one address, the replica sends no further one there for five minutes.
 fn wait_for_failed_logins(site: &Site, count: usize) {
-    eventually(HANG_TIMEOUT, &format!("{count} failed logins"), || {
+    eventually(MAX_REACTION_TIME, &format!("{count} failed logins"), || {
         (site.failed_logins.load(SeqCst) >= count).then_some(())
     });
 }
@@ -49,7 +53,7 @@ fn a_busy_replica_follows_a_cluster_that_is_rebuilt_at_the_same_addresses_at_onc
     let mut old = connect(&sizegate);
     a.broker.update(|cluster| cluster.id = Some("new".into()));
     assert_eq!(bootstrap(sizegate.bootstrap()), "new");
-    assert!(old.is_closed_within(HANG_TIMEOUT));
+    assert!(old.is_closed_within(MAX_REACTION_TIME));
 }
 
 #[test]
@@ -69,7 +73,7 @@ fn a_rebuilt_cluster_is_followed_at_once_without_a_login() {
     let (a, _b, _name, sizegate, mut old) = start_without_login();
     a.broker.update(|cluster| cluster.id = Some("new".into()));
     assert_eq!(log_in(&sizegate.bootstrap()).unwrap().1, "new");
-    assert!(old.is_closed_within(HANG_TIMEOUT));
+    assert!(old.is_closed_within(MAX_REACTION_TIME));
 }
 
 #[test]
@@ -85,7 +89,7 @@ fn without_a_login_a_busy_replica_stays_and_an_idle_one_follows_and_no_further_l
     let failed_before = a.failed_logins.load(SeqCst);
     let checks_before = checks();
     name.point_at(&b.broker.bootstrap());
-    eventually(HANG_TIMEOUT, "two health checks", || {
+    eventually(MAX_REACTION_TIME, "two health checks", || {
         assert_eq!(log_in(&sizegate.bootstrap()).unwrap().1, "a");
         (checks() >= checks_before + 2).then_some(())
     });
@@ -103,7 +107,7 @@ fn without_a_login_a_busy_replica_follows_the_name_once_its_cluster_is_silent() 
     let (a, b, name, sizegate, mut client) = start_without_login();
     a.hang();
     name.point_at(&b.broker.bootstrap());
-    eventually(HANG_TIMEOUT, "cluster b is served", || {
+    eventually(MAX_REACTION_TIME, "cluster b is served", || {
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.send(&ApiVersionsRequest::default(), 0);
         connection.read_frame().ok()?;
@@ -112,7 +116,7 @@ fn without_a_login_a_busy_replica_follows_the_name_once_its_cluster_is_silent() 
         std::panic::catch_unwind(login).ok()?;
         (cluster_at(&mut connection)? == "b").then_some(())
     });
-    assert!(client.is_closed_within(HANG_TIMEOUT));
+    assert!(client.is_closed_within(MAX_REACTION_TIME));
 }
 
 #[test]

@@ -9,9 +9,7 @@ use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, Produc
 use sizegate_test_support::fixtures::tickets::values;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
-
-use crate::availability::HANG_TIMEOUT;
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually};
 
 pub(super) const TOPICS: [(&str, i32, u64); 3] = [
     ("logs", 1, 1 << 20),

@@ -2,16 +2,15 @@
 //! of the cases are exactly at a limit or one byte away from it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use sizegate_test_support::programs::repo;
 use sizegate_test_support::{
-    Kafka, KafkaOptions, LATEST_KAFKA, Program, SharedResource, Sizegate, command, http, unique,
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, SharedResource, Sizegate, command,
+    http, unique,
 };
 
 const MIB: usize = 1 << 20;
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The test broker's `socket.request.max.bytes`.
 const SOCKET: usize = 3_000_000;
 /// The `listener.frame_bytes` of the proxy `Ground::sizegate`.

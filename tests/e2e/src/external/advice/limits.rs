@@ -3,17 +3,15 @@
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::programs::{Output, java_command_line};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin, command, eventually,
+    HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin, command, eventually,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const SMALL_RECORDS: usize = 2_000;
 const LARGE_VALUES: [usize; 6] = [400_000, 700_000, 460_000, 640_000, 520_000, 580_000];
 

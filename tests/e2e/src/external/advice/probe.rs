@@ -1,20 +1,18 @@
 //! Tests that `sizegate probe` reports which layer refuses each size, both through the proxy and bypassing it. The
 //! tests compute the expected results independently, and also cover missing permissions and cleanup.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::fixtures::secured::{WRITE, allow, secured_kafka};
 use sizegate_test_support::kafka::ACL_TEST_USER;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, admin, batch, command, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, admin, batch, command,
+    eventually,
 };
 
 use crate::external::families::limits::known;
 
 const RULES: &str = "rules: [{name: small, topics: ['*probe*'], limits: {record_bytes: 50000, value_bytes: 40000, key_bytes: 300, headers_bytes: 500}}]";
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn probe(bootstrap: &str, sizegate: &Sizegate, cluster: &str, more: &[&str]) -> CommandOutput {
     let yaml = format!("cluster: {{bootstrap_servers: [{bootstrap:?}]{cluster}}}\n{RULES}\n");

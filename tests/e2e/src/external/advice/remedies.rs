@@ -2,17 +2,14 @@
 //! Clients that cannot handle an error message safely receive only the error code.
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, admin,
-    batch, command, eventually, http,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
+    Topic, admin, batch, command, eventually, http,
 };
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
     static SIZEGATE: OnceLock<Sizegate> = OnceLock::new();

@@ -3,8 +3,6 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
-use std::time::Duration;
-
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::batch::random;
 use sizegate_test_support::command::sizegate;
@@ -13,13 +11,11 @@ use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
 };
 
 use crate::claim_commands::SECRET;
 use crate::external::claim::deployment::Deployment;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Returns a deployment with a new bucket. Its rule offloads every topic whose name starts with the deployment's `stem`.
 fn deploy(server: Server) -> Deployment {

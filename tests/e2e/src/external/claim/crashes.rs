@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
@@ -18,13 +17,13 @@ use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::relay::{Phase, Relay, Sender};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, env_number, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
+    env_number, eventually,
 };
 
 use crate::external::claim::redeem::{Ask, Folder, consume, fallen, sha256, value, with_fallback};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Returns the number of times that the proxy is killed at each step.
 fn rounds() -> u64 {

@@ -18,20 +18,19 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::FetchResponse;
 use sizegate_protocol::batch::{BatchHeader, Headers};
 use sizegate_protocol::codec::Decoders;
 use sizegate_test_support::process::new_dir;
-use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Kafka, Part, Record, Sizegate, Topic, batch, eventually,
+};
 use sizegate_ticket::OpenBatch;
 
 use crate::external::claim::redeem::{Ask, sha256};
 
-/// The timeout after which a test is considered to hang.
-pub(crate) const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 pub(crate) const SECRET: &str = "a secret of thirty-two bytes, yes";
 
 /// Returns a `claim_check` section with the key `k1`. `store` is the YAML that configures the store.

@@ -10,10 +10,10 @@ use sizegate_test_support::batch::{compress, random};
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Topic, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Topic, batch, eventually,
 };
 
-use crate::external::claim::delivery::{Digests, HANG_TIMEOUT, Replica, decode, offloading};
+use crate::external::claim::delivery::{Digests, Replica, decode, offloading};
 use crate::external::claim::redeem::{Ask, open, sha256};
 
 const MIB: usize = 1024 * 1024;

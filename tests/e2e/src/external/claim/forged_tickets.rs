@@ -12,10 +12,11 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::codec::Decoders;
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::fixtures::batches::batches;
-use sizegate_test_support::fixtures::tickets::{HANG_TIMEOUT, VERSION, request};
+use sizegate_test_support::fixtures::tickets::{VERSION, request};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, batch, env_number, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, batch, env_number,
+    eventually,
 };
 use sizegate_ticket::{Digest, OpenBatch, offset_delta};
 

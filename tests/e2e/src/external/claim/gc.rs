@@ -16,22 +16,20 @@ mod trust;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use serde_json::Value;
 use sizegate_protocol::batch::{BatchHeader, Headers};
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, admin,
-    batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
+    Topic, admin, batch, eventually,
 };
 
 use crate::external::claim::deployment::{Deployment, KEYS, both_stores, claim, folder_of};
 use crate::external::claim::redeem::{Ask, open, seen, sha256};
 
-/// The timeout after which a test is considered to hang.
-const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 const OPTIONS: &str = "  grace: 1s\n  layout: content\n";
 
 /// Starts a proxy with both stores. Topics whose names start with `STEM-age` use `lifetime: age`, and those that start with

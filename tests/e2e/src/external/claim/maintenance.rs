@@ -10,16 +10,12 @@ mod proof;
 mod redrive;
 mod retiring;
 
-use std::time::Duration;
-
 use serde_json::Value;
 use sizegate_test_support::command::sizegate;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, Topic, batch};
 
 use crate::external::claim::deployment::{Deployment, WEEK};
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Starts a proxy that offloads the main topic.
 fn deploy(store: Store) -> Deployment {

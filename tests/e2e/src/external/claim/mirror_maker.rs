@@ -2,17 +2,20 @@
 //! trusted.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use sizegate_test_support::admin::metadata;
 use sizegate_test_support::programs::{Running, properties};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, unique,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, unique,
 };
 
 use crate::external::claim::deployment::WEEK;
 use crate::external::claim::redeem::{consume, sha256, value};
-use crate::external::claim::streams::{HANG_TIMEOUT, deploy, produce, rule};
+use crate::external::claim::streams::{deploy, produce, rule};
 
+/// The time after which a consumer stops waiting for records and exits.
+const CONSUMER_RUN_TIME: Duration = Duration::from_mins(3);
 const VERSION: &str = "4.3.0";
 /// A value size that exceeds MirrorMaker's default limits. The test does not raise those limits.
 const VALUE_BYTES: usize = 2_000_000;
@@ -125,7 +128,7 @@ fn received(sizegate: &Sizegate, topic: &Topic, records: usize) -> Vec<String> {
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("records", records)
-        .arg("seconds", HANG_TIMEOUT.as_secs())
+        .arg("seconds", CONSUMER_RUN_TIME.as_secs())
         .run();
     let digests = read.lines.iter().filter_map(|line| line["sha256"].as_str());
     digests.map(str::to_owned).collect()

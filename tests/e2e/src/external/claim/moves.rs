@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, admin, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, Part, Record, Sizegate, Topic, admin, batch, eventually,
 };
 use sizegate_ticket::{TICKET_HEADER, Ticket};
 
-use crate::external::claim::delivery::{HANG_TIMEOUT, Received, decode, fetch};
+use crate::external::claim::delivery::{Received, decode, fetch};
 
 const BY_REFERENCE: &str = "  offload: {lifetime: reference}\n";
 

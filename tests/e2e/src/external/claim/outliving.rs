@@ -9,11 +9,10 @@ use std::time::UNIX_EPOCH;
 use serde_json::{Value, json};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Response, Sizegate, Topic, batch,
-    eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Response, Sizegate,
+    Topic, batch, eventually,
 };
 
-use super::delivery::HANG_TIMEOUT;
 use super::deployment::{Deployment, WEEK, assert_mentions, both_stores, claim_text};
 use crate::governed::create;
 

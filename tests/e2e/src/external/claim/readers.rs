@@ -2,19 +2,18 @@
 //! topics with LogAppendTime, compacted batches and old Fetch versions.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::programs::{properties, worker_properties};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    eventually,
 };
 
 use crate::external::claim::redeem::{Ask, Folder, consume, open, sha256, value};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 const VERSION: &str = "4.3.0";
 
 fn produce(sizegate: &Sizegate, topic: &Topic, partition: i32, records: Vec<Record>) {

@@ -25,13 +25,12 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, env_number,
-    eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    env_number, eventually,
 };
 use sizegate_ticket::{OpenBatch, offset_delta};
 
 const SECRET: &str = "a secret of thirty-two bytes, yes";
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A temporary folder for the store, which is deleted on drop.
 pub struct Folder(pub PathBuf);

@@ -3,9 +3,11 @@
 use regex::Regex;
 use serde_json::{Value, json};
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Sizegate, admin, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, admin, eventually,
+};
 
-use super::delivery::{HANG_TIMEOUT, rule};
+use super::delivery::rule;
 use super::deployment::{Deployment, WEEK, assert_mentions, claim_text, diagnosed};
 use crate::governed::{create, set};
 

@@ -12,15 +12,14 @@ use kafka_protocol::messages::FetchRequest;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, command, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, command,
+    eventually,
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::external::claim::redeem::{
     Ask, Folder, SOON, consume, consume_at, fallen, open, sha256, value, with_fallback,
 };
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Produces each value in its own batch.
 fn produce(sizegate: &Sizegate, topic: &Topic, values: &[Vec<u8>]) {

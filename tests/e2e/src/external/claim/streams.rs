@@ -3,14 +3,12 @@
 mod application;
 mod lifetimes;
 
-use std::time::Duration;
-
 use serde_json::Value;
-use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, Topic, batch, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Kafka, Part, Record, Sizegate, Topic, batch, eventually,
+};
 
 use crate::external::claim::deployment::Deployment;
-
-pub const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Returns a deployment with a store for each lifetime, and no rules.
 pub fn deploy(kafka: &'static Kafka) -> Deployment {

@@ -1,12 +1,11 @@
 //! Runs the acceptance steps of the worked example, `config/libraryd.yaml`, with a real Java producer. Each step is
 //! compared with a direct connection.
 
-use std::time::Duration;
-
 use sizegate_test_support::programs::Output;
-use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually,
+};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const EVENTS: &str = "library.events";
 /// The example's agreed maximum size of a serialised event.
 const AGREED: usize = 64 << 10;

@@ -9,11 +9,9 @@ use sizegate_test_support::client::ErrorKind;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::programs::{properties, worker_properties};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Sizegate, Topic,
-    admin, batch_of_bytes, eventually, lock, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program,
+    Sizegate, Topic, admin, batch_of_bytes, eventually, lock, unique,
 };
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns the shared broker of a release, and a proxy without rules in front of it.
 fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {

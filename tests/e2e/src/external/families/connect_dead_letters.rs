@@ -1,21 +1,18 @@
 //! Tests Kafka Connect with default settings and a dead-letter topic. If a record would be too large for Connect's
 //! dead-letter producer, sizegate must refuse it when it is first sent to the connector's input topic.
 
-use std::time::Duration;
-
 use kafka_protocol::messages::MetadataRequest;
 use sizegate_test_support::guide::Guide;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::{Running, properties, worker_properties};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch, command, eventually, http,
-    ports,
+    Connection, HANG_TIMEOUT, Kafka, Part, Program, Record, Sizegate, Topic, batch, command,
+    eventually, http, ports,
 };
 
 use crate::external::claim::delivery::claim_check;
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 const VERSION: &str = "4.3.0";
 
 /// A topic that a connector reads, and its dead-letter topic.

@@ -9,10 +9,9 @@ use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::fixtures::tickets::values;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually,
 };
 
-use crate::external::limit_changes::HANG_TIMEOUT;
 use crate::trust::claim_check;
 
 /// A main topic, its dead-letter topic and a proxy.

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response, Sizegate, Topic,
-    batch, command, eventually, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response,
+    Sizegate, Topic, batch, command, eventually, unique,
 };
 
-use crate::external::limit_changes::{HANG_TIMEOUT, SOON, applies, fresh, time};
+use crate::external::limit_changes::{SOON, applies, fresh, time};
 
 const HEADROOM: usize = 65_536;
 

@@ -3,17 +3,15 @@
 //! to the record's headers and sends the record to the next topic.
 
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Record, Sizegate, batch,
-    eventually, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Record, Sizegate,
+    batch, eventually, unique,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 /// The keys of the large record and of the small record that follows it.
 const LARGE: &str = "k-0123456789";
 const SMALL: &str = "k-small";

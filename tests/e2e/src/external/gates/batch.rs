@@ -1,8 +1,6 @@
 //! Tests the batch gate against real brokers: which batches it refuses, with which message, and that it forwards all
 //! other batches unchanged.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
@@ -14,12 +12,10 @@ use sizegate_test_support::admin::{fetch_stored, init_producer_id};
 use sizegate_test_support::batch::Batch;
 use sizegate_test_support::client::{produce_request, responses, text};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Record, Response, Sizegate, Topic,
-    batch, batch_of_bytes, eventually, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Record, Response,
+    Sizegate, Topic, batch, batch_of_bytes, eventually, unique,
 };
 
-/// The timeout that keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const LIMIT: usize = 3_000;
 const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
 

@@ -1,17 +1,14 @@
 //! Tests the `codec` gate against real brokers: large batches must use one of the rule's codecs, unless they are incompressible.
 
-use std::time::Duration;
-
 use serde_json::json;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::batch::{Batch, random};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Program, Record, Response, Sizegate,
-    Topic, batch, batch_of_bytes,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Program, Record, Response,
+    Sizegate, Topic, batch, batch_of_bytes,
 };
 
 const ABOVE: usize = 10_000;
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn rule(more: &str) -> String {
     format!(

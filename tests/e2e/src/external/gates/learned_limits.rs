@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Response,
-    Sizegate, Topic, admin, batch, eventually, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record,
+    Response, Sizegate, Topic, admin, batch, eventually, unique,
 };
 
-use crate::external::limit_changes::{HANG_TIMEOUT, SOON, applies, applies_at, fresh};
+use crate::external::limit_changes::{SOON, applies, applies_at, fresh};
 
 fn produce(connection: &mut Connection, version: i16, topic: &Topic, bytes: usize) -> Response {
     connection

@@ -2,18 +2,15 @@
 //! modes, and their logs, metrics and APIs are compared. Also tests that record content is never exposed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, batch_of_bytes,
-    eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
+    batch_of_bytes, eventually,
 };
 
-/// The timeout that keeps a test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// A configuration with one limit of each kind.
 const RULES: &str = "near_limit: 0.5\nlimits: {batch_bytes: 20000}\nrules:\n\
     - {name: plain, topics: ['plain-*'], limits: {batch_bytes: 3000}}\n\

@@ -7,8 +7,6 @@ mod gaps;
 mod requests;
 mod retention;
 
-use std::time::Duration;
-
 use kafka_protocol::messages::alter_configs_request::{
     AlterConfigsResource as Replaced, AlterableConfig as ReplacedConfig,
 };
@@ -20,12 +18,11 @@ use serde_json::json;
 use sizegate_test_support::client::text;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, eventually, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate,
+    eventually, unique,
 };
 
 use crate::governed::{Configs, MAX, Ops, RULE, Told, change, create, is_refused, set};
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn replace(connection: &mut Connection, version: i16, topic: &str, configs: Configs<'_>) -> Told {
     let configs = configs.iter().map(|(key, value)| {

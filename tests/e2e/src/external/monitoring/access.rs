@@ -6,10 +6,11 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use sizegate_test_support::sizegate::{Builder, program};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Sizegate, batch_of_bytes, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Sizegate, batch_of_bytes,
+    eventually,
 };
 
-use crate::admin_access::{HANG_TIMEOUT, Reply, read_reply, send_get};
+use crate::admin_access::{Reply, read_reply, send_get};
 
 const TOKEN: &str = "9mU+first/token=";
 const ROTATED: &str = "Zk3+second/token=";

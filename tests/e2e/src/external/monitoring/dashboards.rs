@@ -13,18 +13,16 @@ mod values;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::script;
-use sizegate_test_support::{Kafka, Sizegate, eventually, http, ports};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, Sizegate, eventually, http, ports};
 use trouble::Trouble;
 
 use crate::dashboards::{DASHBOARDS, board, deploy, panels};
 
-/// A timeout that keeps a failing test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 /// The values for Grafana's `$__rate_interval` and `$__range`. The first spans several scrapes, and the second the whole run.
 const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";

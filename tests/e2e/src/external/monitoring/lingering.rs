@@ -4,11 +4,12 @@ mod advice;
 mod unconfirmed;
 
 use std::sync::{Mutex, MutexGuard, OnceLock};
-use std::time::Duration;
 
 use serde_json::Value;
 use sizegate_test_support::programs::Output;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, lock};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, lock,
+};
 
 const VERSION: &str = LATEST_KAFKA;
 /// The number of partitions of each topic in the mixed-traffic test.
@@ -98,9 +99,6 @@ fn acknowledged(output: &Output) -> u64 {
         .as_u64()
         .unwrap()
 }
-
-/// The maximum time to wait until a producer is reported. The producer keeps sending until then.
-const HANG_TIMEOUT: Duration = Duration::from_mins(4);
 
 /// Returns each large record's latency from creation to acknowledgement, as measured by the producer.
 fn took_ms(lines: &[Value]) -> Vec<f64> {

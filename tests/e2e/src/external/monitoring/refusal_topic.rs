@@ -1,16 +1,14 @@
 //! Tests that `refusals.topic` receives each refusal as a JSON record, and a summary during bursts. Failed writes are
 //! counted and do not delay clients. `refusals.record_key` identifies the refused record.
 
-use std::time::Duration;
-
 use kafka_protocol::records::RecordBatchDecoder;
 use serde_json::{Value, json};
 use sizegate_test_support::batch::{Codec, Record};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, admin, batch, eventually, unique,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, admin, batch, eventually,
+    unique,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(90);
 const KAFKA: &str = LATEST_KAFKA;
 
 /// Returns the key and JSON value of each record in a topic.

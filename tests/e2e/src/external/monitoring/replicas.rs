@@ -1,14 +1,11 @@
 //! Tests how `admin.peers` merges the data of two replicas that serve one cluster. Counts are summed, each row names its replica,
 //! and an unreachable replica is reported.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    eventually,
 };
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn refused(sizegate: &Sizegate, client_id: &str, topic: &Topic, times: usize) {
     let mut connection = Connection::open(sizegate.node(1).as_str());

@@ -9,11 +9,11 @@ use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, admin, batch,
-    eventually,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic,
+    admin, batch, eventually,
 };
 
-use crate::external::claim::delivery::{HANG_TIMEOUT, Replica, claim_check};
+use crate::external::claim::delivery::{Replica, claim_check};
 use crate::external::claim::redeem::Ask;
 
 const TRACE: &str = "telemetry: {log: json, log_level: trace}\n";

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use kafka_protocol::messages::{ApiVersionsRequest, BrokerId, MetadataRequest, MetadataResponse};
@@ -11,13 +10,11 @@ use sizegate_protocol::wire::api::METADATA;
 use sizegate_test_support::client::text;
 use sizegate_test_support::scripted::{self, Broker, Request, Step};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, Sizegate, admin, command, eventually,
-    ports,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, Sizegate, admin,
+    command, eventually, ports,
 };
 
 use crate::external::security::client_identity::haproxy::Haproxy;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Scripted brokers that can join and leave instantly. Each names itself as the controller, so that a Metadata
 /// response shows which broker sent it.

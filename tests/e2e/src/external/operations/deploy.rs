@@ -8,9 +8,11 @@ use std::{fs, io};
 
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::{KAFKA_VERSIONS, Kafka, Program, eventually, http, ports, unique};
+use sizegate_test_support::{
+    HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Program, eventually, http, ports, unique,
+};
 
-use crate::deploy::{HANG_TIMEOUT, check};
+use crate::deploy::check;
 
 /// One of several sizegate processes that share a configuration. Each listens on its own IP address.
 struct Replica {

@@ -6,8 +6,6 @@ pub(super) mod footprint;
 mod large_requests;
 mod stress;
 
-use std::time::Duration;
-
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use sizegate_protocol::vocabulary::Codec;
@@ -18,8 +16,6 @@ use sizegate_test_support::{
 };
 
 use self::batches::MIB;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn fetch(topic: &Topic, partitions: i32, offset: i64) -> FetchRequest {
     let partitions = (0..partitions).map(|index| {

@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Sizegate, Topic, batch_of_bytes, eventually,
-    unique,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Sizegate, Topic, batch_of_bytes,
+    eventually, unique,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 const NEIGHBOURS: usize = 10;
 
 /// Runs a scenario three times: directly against the broker, through a sidecar without rules, and through a sidecar that must

@@ -16,12 +16,13 @@ use sizegate_test_support::ports::free_ports;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::script;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Program, Sizegate, admin, command, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Program, Sizegate, admin, command, eventually,
+};
 
 use self::relay::{MAX_REQUEST_BYTES, OldBrokers, Versions};
 use crate::external::security::without_login::{
-    HANG_TIMEOUT, MESSAGE_TOO_LARGE, consume, kafka, log_in, logged_in, record, sasl_address,
-    topic_and_leader,
+    MESSAGE_TOO_LARGE, consume, kafka, log_in, logged_in, record, sasl_address, topic_and_leader,
 };
 use crate::trust::{claim_check, objects, offloading};
 

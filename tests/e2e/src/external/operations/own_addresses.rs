@@ -3,10 +3,10 @@
 use serde_json::Value;
 use sizegate_test_support::kafka::KafkaOptions;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually, ports,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually, ports,
 };
 
-use crate::own_addresses::{HANG_TIMEOUT, check, readiness};
+use crate::own_addresses::{check, readiness};
 
 #[test]
 fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop() {

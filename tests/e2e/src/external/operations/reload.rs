@@ -8,10 +8,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, batch_of_bytes, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Sizegate, Topic, batch_of_bytes,
+    eventually,
 };
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn limited(bytes: u64) -> String {
     format!("cluster: {{bootstrap_servers: [overridden:9092]}}\nlimits: {{batch_bytes: {bytes}}}\n")

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::{
-    Kafka, KafkaOptions, LATEST_KAFKA, Program, Random, Sizegate, env_number, lock,
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, Random, Sizegate, env_number, lock,
 };
 
 use self::faults::Counts;
@@ -40,8 +40,6 @@ use crate::soak::clients::{Client, READERS, WRITERS, Writer};
 use crate::soak::oracle::{Evidence, Window, verdicts};
 use crate::soak::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, RULED, SIDE, TOPICS};
 
-/// The time that a cluster on a busy machine may take to recover.
-const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 const BROKERS: i32 = 3;
 const PARTITIONS: i32 = 6;
 

@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::Running;
-use sizegate_test_support::{Program, admin, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Program, admin, eventually};
 
 use super::backlog::{self, Fate, Sent, Traffic};
 use super::clients::{CLIENTS, Client, Endpoint};
 use super::verdict::{Harm, Ledger};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(3);
 /// The maximum time to wait for records sent with `acks=0` after their producer has exited.
 const IN_FLIGHT: Duration = Duration::from_mins(1);
 

@@ -8,9 +8,11 @@ use serde_json::Value;
 use sizegate_test_support::guide::{Guide, Step, is_abridged};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::script;
-use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, eventually, http, ports};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, eventually, http, ports,
+};
 
-use super::terminal::{HANG_TIMEOUT, Terminal};
+use super::terminal::Terminal;
 
 #[test]
 fn getting_started_leads_to_a_refusal_a_stored_dead_letter_and_a_count_in_prometheus() {

@@ -12,10 +12,9 @@ use sizegate_test_support::command::{self, kafka_tool};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store, is_marker};
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, Topic, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, Topic, eventually};
 
 use super::clients::{Client, Endpoint, Security};
-use super::terminal::HANG_TIMEOUT;
 use crate::external::advice::explain::changes::merge;
 use crate::external::claim::delivery::{claim_check, read};
 use crate::external::claim::redeem::sha256;

@@ -9,13 +9,12 @@ use sizegate_test_support::command::{self, kafka_tool};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, eventually};
 
 use super::applications::Applications;
 use super::backlog::{Format, OVERSIZED_RECORDS, Traffic};
 use super::clients::{Client, Endpoint, GO_CLIENTS, Security};
 use super::pages::claim_check::guide;
-use super::terminal::HANG_TIMEOUT;
 use crate::external::advice::explain::changes::merge;
 use crate::trust::claim_check;
 

@@ -12,13 +12,15 @@ use sizegate_test_support::guide::{Guide, Step};
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::Metrics;
-use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, eventually, http, ports};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, eventually, http, ports,
+};
 
 use super::applications::Applications;
 use super::backlog::{Format, Traffic};
 use super::clients::{Endpoint, Security};
 use super::config_file::find_rule;
-use super::terminal::{self, HANG_TIMEOUT, Terminal};
+use super::terminal::{self, Terminal};
 
 /// The topic for which the reader never chooses a limit.
 pub const UNMATCHED: &str = "unmatched";

@@ -3,14 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use sizegate_test_support::command::shell;
 use sizegate_test_support::guide::{Step, is_abridged};
 use sizegate_test_support::process::{Supervised, new_dir};
-use sizegate_test_support::{eventually, http};
-
-pub const HANG_TIMEOUT: Duration = Duration::from_mins(2);
+use sizegate_test_support::{HANG_TIMEOUT, eventually, http};
 
 /// The prefixes of output lines to ignore. kcat prints the name of its configuration file, and sizegate prints a "waiting for"
 /// notice if the cluster is slow to respond.

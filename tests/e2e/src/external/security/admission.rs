@@ -10,7 +10,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use sizegate_test_support::acl::Acl;
@@ -18,11 +17,10 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::Builder;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate, Topic, batch_of_bytes,
-    eventually, tcp,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate, Topic,
+    batch_of_bytes, eventually, tcp,
 };
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// Every user's password.
 const PASSWORD: &str = "pw";
 /// The users other than `proxy`, which is a super user. Each has only the ACLs that a test grants.

@@ -3,10 +3,14 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, eventually};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, eventually,
+};
 
-use super::without_login::{HANG_TIMEOUT, MESSAGE_TOO_LARGE, logged_in, record};
+use super::without_login::{MESSAGE_TOO_LARGE, logged_in, record};
 
+/// The time for a reaction that must not wait for the end of sizegate's five-minute login pause.
+const MAX_REACTION_TIME: Duration = Duration::from_mins(1);
 /// The time in which no further login may fail. It spans two health checks and two retries of the control plane, each of which
 /// would cause a failed login if sizegate had not paused them.
 const QUIET_PERIOD: Duration = Duration::from_secs(12);
@@ -46,7 +50,7 @@ fn a_sasl_listener_gets_a_few_requests_without_a_login_and_a_restart_pauses_no_p
     assert_eq!(refused[0].code, MESSAGE_TOO_LARGE);
 
     sizegate.process().signal("HUP");
-    eventually(HANG_TIMEOUT, "a retry after the reload", || {
+    eventually(MAX_REACTION_TIME, "a retry after the reload", || {
         (failed_logins() > at_start).then_some(())
     });
     sleep(QUIET_PERIOD);
@@ -57,11 +61,11 @@ fn a_sasl_listener_gets_a_few_requests_without_a_login_and_a_restart_pauses_no_p
         .start();
     let is_up = || plain.json("/api/v1/status")["control_plane"]["is_up"] == true;
     kafka.shut_down(1);
-    eventually(HANG_TIMEOUT, "the outage is noticed", || {
+    eventually(MAX_REACTION_TIME, "the outage is noticed", || {
         (!is_up() && sizegate.get("/readyz").0 == 503).then_some(())
     });
     kafka.restart(1);
-    eventually(HANG_TIMEOUT, "both replicas recover", || {
+    eventually(MAX_REACTION_TIME, "both replicas recover", || {
         (is_up() && sizegate.get("/readyz").0 == 200).then_some(())
     });
 }

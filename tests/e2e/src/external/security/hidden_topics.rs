@@ -4,10 +4,10 @@ use sizegate_test_support::batch::random;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, Topic, admin, eventually,
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, Topic, admin, eventually,
 };
 
-use super::without_login::{HANG_TIMEOUT, MESSAGE_TOO_LARGE, consume, logged_in, record};
+use super::without_login::{MESSAGE_TOO_LARGE, consume, logged_in, record};
 use crate::trust::{claim_check, offloading};
 
 /// The first versions of Produce and Fetch that identify topics by their ids.

@@ -1,15 +1,10 @@
 //! Tests how sizegate behaves when Kafka's ACLs do not allow it to read the topics' limits.
 
-use std::time::Duration;
-
 use sizegate_test_support::fixtures::secured::{
     DESCRIBE, DESCRIBE_CONFIGS, WRITE, allow, secured_kafka,
 };
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
-use sizegate_test_support::{Connection, Part, Record, Sizegate, batch, eventually};
-
-/// A timeout that keeps a failing test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually};
 
 /// Checks that the missing permission is reported everywhere that the README and the operations guide promise.
 /// The control plane logs in as `carol`.

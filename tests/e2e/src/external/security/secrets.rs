@@ -4,15 +4,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
 
 use sizegate_test_support::fixtures::secured::secured_kafka;
-use sizegate_test_support::{Kafka, Sizegate, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, Sizegate, eventually};
 
 use crate::inputs::unused_address;
 use crate::secrets::{KEYS, Secrets};
-
-const HANG_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the whole response to a GET with a bearer token.
 fn get(address: SocketAddr, path: &str, token: &str) -> String {

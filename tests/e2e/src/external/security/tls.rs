@@ -23,11 +23,9 @@ use sizegate_test_support::programs::Output;
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::sizegate::Builder;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic, admin,
-    batch_of_bytes, eventually, http,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic,
+    admin, batch_of_bytes, eventually, http,
 };
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns two brokers whose TLS listeners require a client certificate.
 fn guarded() -> &'static Kafka {

@@ -7,16 +7,13 @@ mod tap;
 
 use std::collections::HashSet;
 use std::fs;
-use std::time::Duration;
 
 use sizegate_test_support::oauth::{self, Client};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::Builder;
-use sizegate_test_support::{Sizegate, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Sizegate, eventually};
 
 use self::tap::Tap;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns a builder for a proxy in front of `bootstrap`. `sasl` is the YAML value of the control plane's login.
 fn proxy(bootstrap: &str, sasl: &str) -> Builder {

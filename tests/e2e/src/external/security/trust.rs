@@ -7,7 +7,6 @@ mod refusals;
 mod uploads;
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use sizegate_test_support::admin::TopicAcl;
@@ -18,8 +17,6 @@ use sizegate_test_support::{
 };
 
 use crate::trust::claim_check;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Every user's password.
 const PASSWORD: &str = "pw";

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -19,13 +18,12 @@ use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
-    Topic, admin, batch, batch_of_bytes, command, eventually, oauth, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program,
+    Record, Sizegate, Topic, admin, batch, batch_of_bytes, command, eventually, oauth, unique,
 };
 
 use crate::trust::{claim_check, objects, offloading};
 
-pub(crate) const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 pub(crate) const MESSAGE_TOO_LARGE: i16 = 10;
 const POLICY_VIOLATION: i16 = 44;
 const UNKNOWN_TOPIC_ID: i16 = 100;

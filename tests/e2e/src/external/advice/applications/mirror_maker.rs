@@ -1,17 +1,13 @@
 //! Tests the advice for MirrorMaker 2. It writes uncompressed batches, so a record that fits its source topic can be
 //! too large for the target topic.
 
-use std::time::Duration;
-
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, command, eventually, fixtures,
-    unique,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, command,
+    eventually, fixtures, unique,
 };
 
 use crate::external::claim::mirror_maker::MirrorMaker;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(4);
 
 #[test]
 fn mirror_maker_copies_the_record_after_either_advice() {

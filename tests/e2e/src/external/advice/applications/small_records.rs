@@ -2,16 +2,15 @@
 //! the small records in the same batch.
 
 use std::process::Command;
-use std::time::Duration;
 
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, programs};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, Sizegate, Topic, eventually, programs,
+};
 
 type Start = fn() -> Program;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn rule(topic: &Topic, more: &str) -> String {
     format!(

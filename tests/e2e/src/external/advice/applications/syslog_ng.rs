@@ -2,14 +2,14 @@
 //! sending it, syslog-ng retries that line forever.
 
 use std::process::Command;
-use std::time::Duration;
 
 use sizegate_test_support::process::{Supervised, new_dir};
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, Topic, command, eventually, programs};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, Topic, command, eventually, programs,
+};
 
 use super::{config, findings};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 const LINES_BEFORE: i64 = 20;
 const LINES_AFTER: i64 = 3_000;
 

@@ -21,11 +21,11 @@ use sizegate_test_support::random::Random;
 use sizegate_test_support::store_link::{Condition, StoreLink};
 use sizegate_test_support::stores::{Bucket, Server};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Topic, batch, command, env_number, eventually,
-    unique,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Topic, batch, command, env_number,
+    eventually, unique,
 };
 
-use super::{HANG_TIMEOUT, Received, Replica, SECRET, fetch};
+use super::{Received, Replica, SECRET, fetch};
 use crate::external::claim::redeem::{Folder, sha256};
 
 /// The index of the compacted topic.

@@ -7,11 +7,15 @@ use std::time::Duration;
 
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, command, eventually, programs};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, command, eventually, programs,
+};
 
-use super::{HANG_TIMEOUT, Replica, offloading, produce, read};
+use super::{Replica, offloading, produce, read};
 use crate::external::claim::redeem::sha256;
 
+/// The time after which a consumer stops waiting for records and exits.
+const CONSUMER_RUN_TIME: Duration = Duration::from_mins(3);
 /// librdkafka reports an error for the tenth response without a record, unless that has a control batch.
 const VALUES: usize = 24;
 /// The longest time for which a response waits for the store, and the age from which a loss is looked up again. Each has a
@@ -124,7 +128,7 @@ fn a_value_that_is_restored_while_librdkafka_is_away_reaches_it_and_a_new_consum
     let consumer = Program::python("originals.py")
         .arg("bootstrap", proxy.bootstrap())
         .arg("topic", &topic.name)
-        .arg("seconds", HANG_TIMEOUT.as_secs())
+        .arg("seconds", CONSUMER_RUN_TIME.as_secs())
         .spawn();
     let failures = |class| {
         let labels = [("topic", topic.name.as_str()), ("class", class)];

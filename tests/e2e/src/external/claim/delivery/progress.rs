@@ -6,12 +6,11 @@ use sizegate_test_support::client::produce_request;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Topic, admin, batch, eventually, unique,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Topic, admin, batch,
+    eventually, unique,
 };
 
-use super::{
-    HANG_TIMEOUT, Replica, claim_check, decode, offloading, produce, read, records_of, rule, values,
-};
+use super::{Replica, claim_check, decode, offloading, produce, read, records_of, rule, values};
 use crate::external::claim::redeem::{Ask, sha256};
 
 const MIB: usize = 1024 * 1024;

@@ -7,12 +7,10 @@ use std::time::Duration;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, admin, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, admin, batch, eventually,
 };
 
-use super::{
-    HANG_TIMEOUT, Replica, assert_held, claim_check, offloading, produce, read, rule, values,
-};
+use super::{Replica, assert_held, claim_check, offloading, produce, read, rule, values};
 use crate::external::claim::redeem::{fallen, with_fallback};
 
 #[test]

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use sizegate_store::MAX_CACHE_AGE;
 use sizegate_test_support::stores::{Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Program, Record, Sizegate, Topic, batch, command, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, Record, Sizegate, Topic, batch,
+    command, eventually,
 };
 
-use super::{Digests, HANG_TIMEOUT, decode, offloading, produce, records_of, values};
+use super::{Digests, decode, offloading, produce, records_of, values};
 use crate::external::claim::maintenance::gateway;
 use crate::external::claim::redeem::{Ask, sha256};
 use crate::external::gates::batch::Transactions;

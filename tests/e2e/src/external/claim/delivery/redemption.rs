@@ -7,13 +7,13 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, admin, batch, command,
-    eventually,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, admin,
+    batch, command, eventually,
 };
 
 use super::{
-    HANG_TIMEOUT, Replica, SECRET, assert_held, claim_check, decode, fetch, offloading, produce,
-    read, records_of, rule, values,
+    Replica, SECRET, assert_held, claim_check, decode, fetch, offloading, produce, read,
+    records_of, rule, values,
 };
 use crate::external::claim::deployment::{assert_mentions, claim, claim_text, cluster};
 use crate::external::claim::redeem::{Ask, seen, sha256};

@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value as Json;
 use sizegate_test_support::programs::Running;
-use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, admin, eventually};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, admin, eventually,
+};
 
 use self::log::Entry::{self, Aborted, Committed, Emptied, Gap, Plain};
 use self::log::Kind::{Erased, Held, Lost, Passed, Small, Value};
 use self::log::{Delivered, HOUR_MS, Log, Site};
-use super::HANG_TIMEOUT;
 
 const SMALL: Entry = Plain(&[Small]);
 const VALUE: Entry = Plain(&[Value]);

@@ -14,12 +14,12 @@ use sizegate_test_support::programs::Running;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, SharedResource, Topic,
-    batch, eventually, unique,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record,
+    SharedResource, Topic, batch, eventually, unique,
 };
 use sizegate_ticket::Namespace;
 
-use super::{Digests, HANG_TIMEOUT, Replica, claim_check, offloading, produce, rule, values};
+use super::{Digests, Replica, claim_check, offloading, produce, rule, values};
 use crate::external::claim::deployment::both_stores;
 use crate::external::claim::redeem::{fallen, sha256, with_fallback};
 

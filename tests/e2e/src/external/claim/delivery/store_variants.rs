@@ -4,9 +4,11 @@ use std::fs;
 
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::stores::{Bucket, SECRET, Server};
-use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, batch, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, batch, eventually,
+};
 
-use super::{HANG_TIMEOUT, Replica, offloading, produce, read, values};
+use super::{Replica, offloading, produce, read, values};
 
 /// Adds `option` to the `store_options` in a store's YAML.
 fn with_option(store: &str, option: &str) -> String {

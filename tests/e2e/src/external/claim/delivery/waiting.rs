@@ -7,11 +7,11 @@ use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Sizegate, Topic, command, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, Topic, command, eventually,
 };
 
 use super::shapes::follow;
-use super::{HANG_TIMEOUT, claim_check, fetch, offloading, produce, read, rule, values};
+use super::{claim_check, fetch, offloading, produce, read, rule, values};
 use crate::external::claim::deployment::folder_of;
 
 /// Writes a small record, eight offloaded values and another small record.

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Record, admin, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Record, admin, eventually};
 
-use super::{HANG_TIMEOUT, assert_holds, consume, deploy, digest, read, send};
+use super::{assert_holds, consume, deploy, digest, read, send};
 use crate::external::claim::deployment::{address, assert_mentions, claim, claim_text, diagnosed};
 
 #[test]

@@ -6,11 +6,12 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use sizegate_test_support::stores::{Bucket, Server, Store, all_files_below};
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Record, Sizegate, batch, eventually, unique};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, LATEST_KAFKA, Record, Sizegate, batch, eventually, unique,
+};
 
 use super::{
-    HANG_TIMEOUT, assert_holds, consume, deploy, digest, in_trash, object_of, read, rules, send,
-    stored, value,
+    assert_holds, consume, deploy, digest, in_trash, object_of, read, rules, send, stored, value,
 };
 use crate::external::claim::deployment::{
     KEYS, assert_mentions, claim, claim_text, cluster, diagnosed, folder_of, set_modified,

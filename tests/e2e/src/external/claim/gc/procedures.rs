@@ -6,9 +6,11 @@ use serde_json::json;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::command::sizegate;
 use sizegate_test_support::stores::all_files_below;
-use sizegate_test_support::{Connection, Part, Record, Sizegate, Topic, admin, batch, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Part, Record, Sizegate, Topic, admin, batch, eventually,
+};
 
-use super::{HANG_TIMEOUT, assert_holds, deploy, object_of, read, send, stored, value};
+use super::{assert_holds, deploy, object_of, read, send, stored, value};
 use crate::external::claim::delivery::Replica;
 use crate::external::claim::deployment::{
     KEYS, assert_mentions, claim, claim_text, cluster, folder_of, set_modified,

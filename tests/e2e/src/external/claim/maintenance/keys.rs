@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
 use sizegate_test_support::stores::{Server, Store, all_files_below};
-use sizegate_test_support::{Record, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Record, eventually};
 
-use super::{HANG_TIMEOUT, claim_findings, deploy, gateway, rule, send};
+use super::{claim_findings, deploy, gateway, rule, send};
 use crate::external::claim::deployment::{
     Deployment, KEYS, assert_mentions, diagnosed, folder_of, set_modified,
 };

@@ -2,9 +2,9 @@
 
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, admin, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, admin, eventually};
 
-use super::{HANG_TIMEOUT, deploy_on};
+use super::deploy_on;
 use crate::external::claim::deployment::WEEK;
 
 const PARTITIONS: i32 = 4;

@@ -10,10 +10,10 @@ use sizegate_test_support::batch::random;
 use sizegate_test_support::client::text;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
 };
 
-use super::{HANG_TIMEOUT, claim_findings, deploy, deploy_on, rule};
+use super::{claim_findings, deploy, deploy_on, rule};
 use crate::external::claim::deployment::assert_mentions;
 
 /// `ConfigResource.Type.TOPIC`

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Topic, admin, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Topic, admin, eventually,
+};
 use sizegate_ticket::Namespace;
 
 use super::{BY_REFERENCE, as_reference, first_from, folder_of};
 use crate::external::claim::delivery::{
-    HANG_TIMEOUT, Replica, assert_held, decode, fetch, offloading, produce, read, values,
+    Replica, assert_held, decode, fetch, offloading, produce, read, values,
 };
 use crate::external::claim::redeem::sha256;
 

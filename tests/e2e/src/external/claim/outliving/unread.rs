@@ -6,12 +6,12 @@ use kafka_protocol::messages::ApiKey;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::relay::{Configs, Relay};
 use sizegate_test_support::{
-    Connection, Part, Program, Record, Sizegate, Topic, batch, eventually,
+    Connection, HANG_TIMEOUT, Part, Program, Record, Sizegate, Topic, batch, eventually,
 };
 
 use super::{
-    COMPACTED, Deployment, HANG_TIMEOUT, OVERSIZED_BYTES, WEEK, assert_mentions, both_stores,
-    deploy, is_acknowledged, objects, producer, succeeds,
+    COMPACTED, Deployment, OVERSIZED_BYTES, WEEK, assert_mentions, both_stores, deploy,
+    is_acknowledged, objects, producer, succeeds,
 };
 use crate::external::security::without_login;
 

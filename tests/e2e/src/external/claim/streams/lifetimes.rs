@@ -4,9 +4,9 @@
 
 use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
-use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, eventually, unique};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, eventually, unique};
 
-use super::{HANG_TIMEOUT, deploy, produce, rule};
+use super::{deploy, produce, rule};
 use crate::external::claim::deployment::{Deployment, WEEK};
 use crate::external::claim::redeem::value;
 use crate::governed::{create, is_refused, set};

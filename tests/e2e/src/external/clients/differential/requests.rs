@@ -1,19 +1,15 @@
 //! Tests behaviour that is common to all requests: headers, tagged fields, lengths, versions and ordering.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use sizegate_test_support::{Topic, batch_of_bytes};
+use sizegate_test_support::{HANG_TIMEOUT, Topic, batch_of_bytes};
 
 use super::raw::{RawProduce, any_frame, finish, head, put_string, put_tags};
-use super::ways::{End, Heard, Intended, assert_same, talk, ways};
-
-const HANG_TIMEOUT: Duration = Duration::from_secs(30);
+use super::ways::{End, Heard, Intended, RESPONSE_TIMEOUT, assert_same, talk, ways};
 
 fn both(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
     [
-        talk(&ways.kafka.bootstrap(), frames, HANG_TIMEOUT),
-        talk(&ways.sizegate.bootstrap(), frames, HANG_TIMEOUT),
+        talk(&ways.kafka.bootstrap(), frames, RESPONSE_TIMEOUT),
+        talk(&ways.sizegate.bootstrap(), frames, RESPONSE_TIMEOUT),
     ]
 }
 
@@ -22,7 +18,7 @@ fn both(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
 fn both_at_rest(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
     sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's response is stable", || {
         let [before, proxied] = both(ways, frames);
-        let after = talk(&ways.kafka.bootstrap(), frames, HANG_TIMEOUT);
+        let after = talk(&ways.kafka.bootstrap(), frames, RESPONSE_TIMEOUT);
         (before == after).then_some([before, proxied])
     })
 }
@@ -319,13 +315,13 @@ pub fn pipelined_requests_are_answered_in_order(version: &str) {
             // Request 198 is oversized and has acks=0. Both paths answer all earlier requests, and then only the broker
             // closes the connection.
             let frames: Vec<_> = (0..200).map(frame).collect();
-            let mut heard = talk(&address, &frames, HANG_TIMEOUT);
+            let mut heard = talk(&address, &frames, RESPONSE_TIMEOUT);
             // The broker closes the connection before it has read the last request. This causes a TCP reset, which may discard
             // the last responses. Retry in that case.
             let is_broker = address == ways.kafka.bootstrap();
             for _ in 0..20 {
                 if is_broker && heard.frames.len() < 198 {
-                    heard = talk(&address, &frames, HANG_TIMEOUT);
+                    heard = talk(&address, &frames, RESPONSE_TIMEOUT);
                 }
             }
             heard

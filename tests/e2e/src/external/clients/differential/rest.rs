@@ -1,7 +1,5 @@
 //! Tests that the responses to requests other than Produce are identical to the broker's, except for addresses.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Message, Request};
@@ -11,9 +9,8 @@ use sizegate_test_support::client::{Part, frame, text};
 use sizegate_test_support::{Connection, batch_of_bytes};
 
 use super::raw::any_frame;
-use super::ways::{End, Heard, SILENCE, Ways, talk, ways};
+use super::ways::{End, Heard, RESPONSE_TIMEOUT, SILENCE, Ways, talk, ways};
 
-const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of attempts at a comparison. An attempt is repeated if another test changes the cluster during it.
 const ATTEMPTS: usize = 40;
 
@@ -315,7 +312,7 @@ fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
     let patience = if is_never_answered(frame) {
         SILENCE
     } else {
-        HANG_TIMEOUT
+        RESPONSE_TIMEOUT
     };
     let direct = || {
         let heard = talk(&ways.kafka.bootstrap(), &[frame.to_vec()], patience);

@@ -12,14 +12,16 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::wire::produce::{PartitionEntry, ProduceLayout};
 use sizegate_test_support::client::responses;
-use sizegate_test_support::{Connection, ErrorKind, Kafka, Response, Sizegate, Topic, lock};
+use sizegate_test_support::{
+    Connection, ErrorKind, HANG_TIMEOUT, Kafka, Response, Sizegate, Topic, lock,
+};
 
 use super::raw::{RawProduce, any_frame};
 
+/// The time to wait for an expected response, after which its absence is the result to compare.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time to wait for a response when none is expected.
 pub const SILENCE: Duration = Duration::from_millis(700);
-/// The timeout for an expected response. It only keeps a failing test from hanging.
-const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 /// The correlation id of the probe request that follows each case.
 const PROBE: i32 = 0x7072_6f62;
 
@@ -101,7 +103,7 @@ impl Ways {
             let heard = talk(
                 &self.kafka.bootstrap(),
                 std::slice::from_ref(&nothing),
-                HANG_TIMEOUT,
+                RESPONSE_TIMEOUT,
             );
             let responses = produce_responses(&heard, 9, std::slice::from_ref(topic), "leader");
             (responses.first()?.code == 87).then_some(())
@@ -136,13 +138,13 @@ impl Ways {
         let patience = if intended == Intended::AnsweredInsteadOfSilence {
             SILENCE
         } else {
-            HANG_TIMEOUT
+            RESPONSE_TIMEOUT
         };
         let direct = talk(&self.kafka.bootstrap(), &[frame(&topics[0])], patience);
         let proxied = talk(
             &self.sizegate.bootstrap(),
             &[frame(&topics[1])],
-            HANG_TIMEOUT,
+            RESPONSE_TIMEOUT,
         );
         let version = i16::from_be_bytes(frame(&topics[0])[6..8].try_into().unwrap());
         let direct = produced(&direct, version, &topics[0], case);
@@ -212,14 +214,14 @@ impl Ways {
         let version = i16::from_be_bytes(direct[6..8].try_into().unwrap());
         let mut connection = Connection::open(self.kafka.bootstrap());
         connection.send_bytes(direct);
-        let direct = hear(connection, HANG_TIMEOUT);
+        let direct = hear(connection, RESPONSE_TIMEOUT);
         let mut connection = Connection::open(self.sizegate.bootstrap());
         for piece in pieces {
             connection.send_bytes(&proxied[piece.clone()]);
             std::thread::sleep(Duration::from_micros(300));
         }
         let frame = proxied;
-        let proxied = hear(connection, HANG_TIMEOUT);
+        let proxied = hear(connection, RESPONSE_TIMEOUT);
         let mut direct = produced(&direct, version, &topics[0], case);
         let mut proxied = produced(&proxied, version, &topics[1], case);
         self.close_after_dropping(frame, &topics[1], &direct, &mut proxied);

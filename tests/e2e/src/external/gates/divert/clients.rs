@@ -1,13 +1,9 @@
 //! Tests that real clients lose none of their small records when a rule diverts a large one.
 
-use std::time::Duration;
-
-use sizegate_test_support::{Kafka, Program, Sizegate, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, Program, Sizegate, eventually};
 
 use super::{RULE, VERSION, counts, stored, topics};
 use crate::external::advice::applications::small_records::rsyslog_with_lines;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 #[test]
 fn rsyslog_loses_no_line() {

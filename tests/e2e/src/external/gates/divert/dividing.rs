@@ -1,16 +1,12 @@
 //! Tests that divided and diverted records keep their order, and that a failing side topic does not affect other side topics.
 
-use std::time::Duration;
-
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::batch::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Program, Record, Sizegate, Topic, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, Part, Program, Record, Sizegate, Topic, batch, eventually,
 };
 
 use super::{RULE, VERSION, counts, mixed, send, stored, topics};
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn keys(kafka: &Kafka, topic: &Topic) -> Vec<u64> {
     stored(kafka, topic)

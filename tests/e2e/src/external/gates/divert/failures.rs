@@ -1,14 +1,10 @@
 //! Tests failures of diverting. If an oversized record cannot be diverted, its batch must be refused with a message
 //! that says why. No acknowledged record may be lost.
 
-use std::time::Duration;
-
 use serde_json::Value;
-use sizegate_test_support::{Kafka, Program, Sizegate, command, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, Program, Sizegate, command, eventually};
 
 use super::{RULE, VERSION, counts, mixed, send, topics};
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn findings(kafka: &Kafka, topic: &str) -> Vec<Value> {
     let rule = RULE.replace("logs*", &format!("{topic}*"));

@@ -1,17 +1,15 @@
 //! Tests diverting while a broker of the side topic is paused.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use sizegate_test_support::client::produce_request;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, Part, Record, SharedResource, Sizegate, admin, batch,
-    eventually, lock,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, Part, Record, SharedResource, Sizegate, admin,
+    batch, eventually, lock,
 };
 
 use super::{RULE, VERSION, mixed, send, stored, topics};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The node that the tests pause. It is no controller, so elections do not wait for it.
 const PAUSED: i32 = 3;
 

@@ -1,8 +1,6 @@
 //! Tests `divert.placeholder`. A placeholder takes a diverted record's position, so that a batch with sequence numbers
 //! can also be diverted.
 
-use std::time::Duration;
-
 use serde_json::json;
 use sizegate_test_support::acl::Acl;
 use sizegate_test_support::admin::{TopicAcl, fetch_stored, init_producer_id};
@@ -10,14 +8,13 @@ use sizegate_test_support::batch::{Batch, Codec};
 use sizegate_test_support::command::{self, CommandOutput};
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{
-    Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
 };
 
 use super::{LIMIT, RULE, VERSION, counts, mixed, send, stored, topics};
 use crate::external::gates::invariants::live::{self, DESCRIBE_CONFIGS, WRITE};
 
 const TIME: i64 = 1_790_000_000_000;
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn kafka() -> &'static Kafka {
     Kafka::shared(VERSION)

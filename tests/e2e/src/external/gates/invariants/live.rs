@@ -11,13 +11,11 @@ use sizegate_test_support::batch::compress;
 use sizegate_test_support::client::produce_request;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response, Sizegate, Topic,
-    admin, batch, eventually, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response,
+    Sizegate, Topic, admin, batch, eventually, unique,
 };
 
 use crate::rules_hold::behind::value;
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Kafka's `AclOperation` codes.
 pub const READ: i8 = 3;

@@ -17,15 +17,16 @@ use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::text;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Random, Record, Sizegate, Topic, admin, batch, env_number, lock,
-    unique,
+    Connection, HANG_TIMEOUT, Kafka, Part, Random, Record, Sizegate, Topic, admin, batch,
+    env_number, lock, unique,
 };
 
 use super::live;
 use super::live::OverWhenDropped;
 
-/// The maximum time until a valid record is accepted. It allows for paused brokers, leader elections and a busy machine.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
+/// The maximum time until a valid record is accepted. It allows for paused brokers, leader
+/// elections and a busy machine.
+const MAX_ACCEPT_TIME: Duration = Duration::from_mins(1);
 const BROKERS: i32 = 3;
 const TOPICS: usize = 4;
 const MAX_PARTITIONS: i32 = 6;
@@ -388,7 +389,7 @@ impl<'a> Writer<'a> {
                 return add(&self.world.counts.given_up);
             }
             assert!(
-                took < HANG_TIMEOUT,
+                took < MAX_ACCEPT_TIME,
                 "v{version} {life:?}-{partition}: {code} {text:?}"
             );
             self.world.pause(50);

@@ -1,8 +1,7 @@
 //! Tests pipelined, malformed and unchecked requests at the `config` gate.
 
-use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Sizegate, unique};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, unique};
 
-use super::HANG_TIMEOUT;
 use crate::governed::{Configs, MAX, RULE, create, create_request, set};
 
 #[test]

@@ -1,9 +1,11 @@
 //! Tests that the `config` gate keeps tickets from outliving their objects.
 
 use sizegate_test_support::process::new_dir;
-use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Sizegate, eventually, unique};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, eventually, unique,
+};
 
-use super::{HANG_TIMEOUT, file, replace, value};
+use super::{file, replace, value};
 use crate::governed::{create, set};
 
 /// Offloaded objects are kept for 16 days by default. A topic's `retention.ms` plus its `segment.ms` plus a one-day

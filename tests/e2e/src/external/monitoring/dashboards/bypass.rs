@@ -7,11 +7,11 @@ use sizegate_test_support::guide::Guide;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::script;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
-    eventually, ports,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
+    Topic, batch, eventually, ports,
 };
 
-use super::{HANG_TIMEOUT, Prometheus};
+use super::Prometheus;
 
 fn send(bootstrap: &str, topic: &Topic, records: usize, value_bytes: usize) -> i16 {
     let records = batch((0..records).map(|_| Record::filled(value_bytes))).build();

@@ -8,10 +8,10 @@ use sizegate_test_support::guide::Guide;
 use sizegate_test_support::inspect::make;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, command, eventually,
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, command, eventually,
 };
 
-use super::{HANG_TIMEOUT, OUTAGE_ALERTS, Prometheus};
+use super::{OUTAGE_ALERTS, Prometheus};
 use crate::external::claim::delivery::claim_check;
 use crate::external::claim::deployment::WEEK;
 

@@ -1,8 +1,10 @@
 //! Tests the panels' values for traffic of known sizes.
 
-use sizegate_test_support::{Connection, Kafka, Part, Record, Sizegate, batch, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Kafka, Part, Record, Sizegate, batch, eventually,
+};
 
-use super::{DASHBOARDS, HANG_TIMEOUT, Prometheus, Query, queries};
+use super::{DASHBOARDS, Prometheus, Query, queries};
 
 impl Prometheus {
     fn numbers(&self, query: &Query) -> Vec<f64> {

@@ -1,17 +1,20 @@
 //! Tests how sizegate handles a broker that hangs, disappears, has no port on the proxy, or belongs to another cluster.
 
 use std::net::TcpListener;
+use std::time::Duration;
 
 use sizegate_test_support::fixtures::bootstrap::{bootstrap, broker};
 use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, Sizegate, admin, command, eventually,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Sizegate, admin, command, eventually,
 };
 
-use crate::availability::HANG_TIMEOUT;
 use crate::availability::brokers::{becomes_unready, hanging_after_api_versions};
+
+/// The time by which a client's broker list must have expired: twice its lifetime.
+const MAX_EXPIRY_TIME: Duration = Duration::from_mins(2);
 
 fn finding(yaml: &str, rule: &str) -> Option<serde_json::Value> {
     let found = command::sizegate(&["check", "--cluster", "--output", "json"], yaml).json();
@@ -101,7 +104,7 @@ fn without_credentials_readiness_uses_the_clients_broker_list_until_it_expires()
     connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
     admin::metadata(&mut connection, &[]);
     becomes_unready(&sizegate, "broker ids [1] are all outside");
-    eventually(2 * HANG_TIMEOUT, "the broker list expires", || {
+    eventually(MAX_EXPIRY_TIME, "the broker list expires", || {
         (sizegate.get("/readyz").0 == 200).then_some(())
     });
 }

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, batch, batch_of_bytes,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, batch, batch_of_bytes,
 };
-
-use crate::availability::HANG_TIMEOUT;
 
 /// Sends an oversized record with acks=0. Then keeps writing small records and never reads from the socket, as kafka-go does.
 /// Returns the number of small records that were written without an error.

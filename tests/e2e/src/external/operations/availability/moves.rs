@@ -11,11 +11,9 @@ use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, SharedResource, Sizegate, Topic,
-    admin, command, env_number, eventually, unique,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, SharedResource,
+    Sizegate, Topic, admin, command, env_number, eventually, unique,
 };
-
-use crate::availability::HANG_TIMEOUT;
 
 const LARGE_BYTES: usize = 20_000;
 

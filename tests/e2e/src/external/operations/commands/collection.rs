@@ -11,10 +11,10 @@ use sizegate_test_support::admin::{assign_replicas, delete_records, leader};
 use sizegate_test_support::command::{CommandOutput, sizegate};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic,
+    batch, eventually,
 };
 
-use super::site::HANG_TIMEOUT;
 use super::taps::{EpochEnds, Imitation, Taps, limit_connections};
 use crate::external::claim::delivery::{claim_check, rule};
 use crate::external::claim::deployment::{assert_mentions, folder_of, set_modified};

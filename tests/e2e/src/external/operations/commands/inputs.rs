@@ -12,10 +12,11 @@ use sizegate_test_support::admin::{leader, set_quota};
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::Server;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, batch, command, eventually, tcp,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, batch, command,
+    eventually, tcp,
 };
 
-use super::site::{HANG_TIMEOUT, Output, Site};
+use super::site::{Output, Site};
 use super::taps::Imitation;
 
 #[test]

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use sizegate_test_support::acl::Acl;
 use sizegate_test_support::admin::set_quota;
@@ -14,13 +14,13 @@ use sizegate_test_support::sizegate::program;
 use sizegate_test_support::store_link::StoreLink;
 use sizegate_test_support::stores::{Bucket, Server, Store};
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic,
+    batch, eventually,
 };
 
 use super::taps::Taps;
 use crate::external::claim::deployment::{KEYS, folder_of};
 
-pub const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 /// The fallback topic of all topics.
 pub const FALLBACK: &str = "lost";
 

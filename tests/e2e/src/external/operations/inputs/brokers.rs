@@ -5,11 +5,12 @@ use std::sync::OnceLock;
 use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes, eventually,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes,
+    eventually,
 };
 
 use super::{MAKE_CERTIFICATES, MAKE_VERSION_1};
-use crate::inputs::{Folder, HANG_TIMEOUT, advised_commands, assert_has};
+use crate::inputs::{Folder, advised_commands, assert_has};
 
 /// Returns a broker whose TLS listener requires client certificates and whose SASL sessions last two seconds. One test
 /// replaces the certificate of the broker's SASL_SSL listener.

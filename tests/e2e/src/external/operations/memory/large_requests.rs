@@ -3,11 +3,11 @@
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
-    batch_of_bytes, command, eventually,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
+    Topic, batch, batch_of_bytes, command, eventually,
 };
 
-use super::{HANG_TIMEOUT, batches};
+use super::batches;
 
 const LARGE: [(&str, &str); 1] = [("max.message.bytes", "16000000")];
 

@@ -19,13 +19,13 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Random, Record, Sizegate, Topic, batch,
-    env_number,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Random, Record, Sizegate,
+    Topic, batch, env_number,
 };
 
 use super::batches::{self, MIB};
 use super::footprint::Footprint;
-use super::{HANG_TIMEOUT, fetch, offloading};
+use super::{fetch, offloading};
 
 /// The default `request.timeout.ms` of Kafka's clients. `scripts/bench.sh contention` measures the latency.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

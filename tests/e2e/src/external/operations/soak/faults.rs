@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use sizegate_test_support::{
-    Connection, Part, Random, Record, Sizegate, Topic, admin, batch, eventually, lock, unique,
+    Connection, HANG_TIMEOUT, Part, Random, Record, Sizegate, Topic, admin, batch, eventually,
+    lock, unique,
 };
 
-use super::{BROKERS, HANG_TIMEOUT, World, batch_bytes, config, now_ms, tls};
+use super::{BROKERS, World, batch_bytes, config, now_ms, tls};
 use crate::soak::oracle::Window;
 use crate::soak::{LEARNED, LIMITS, TOPICS};
 

@@ -4,9 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Instant;
 
+use sizegate_test_support::HANG_TIMEOUT;
 use sizegate_test_support::programs::Running;
-
-use super::HANG_TIMEOUT;
 
 /// The progress of one client, measured by the size of its result file.
 pub(super) struct Progress<'a> {

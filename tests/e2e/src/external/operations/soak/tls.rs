@@ -14,9 +14,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use sizegate_test_support::certs::Certs;
 use sizegate_test_support::client::{frame, produce_request, responses};
-use sizegate_test_support::{Connection, Kafka, Part, Sizegate, unique};
-
-use super::HANG_TIMEOUT;
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Kafka, Part, Sizegate, unique};
 
 /// Sends a batch on a new connection with a new client id, and returns the error code.
 pub(super) fn produce(address: &str, certs: &Certs, part: Part) -> i16 {

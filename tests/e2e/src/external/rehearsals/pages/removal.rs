@@ -3,13 +3,12 @@
 use std::collections::HashMap;
 use std::mem::replace;
 
-use sizegate_test_support::eventually;
 use sizegate_test_support::guide::Guide;
+use sizegate_test_support::{HANG_TIMEOUT, eventually};
 
 use crate::external::rehearsals::backlog::Fate;
 use crate::external::rehearsals::clients::Client;
 use crate::external::rehearsals::reader::Reader;
-use crate::external::rehearsals::terminal::HANG_TIMEOUT;
 
 /// Sends a backlog from a log shipper whose size limit was raised to 10 MB for use with sizegate. The largest records are
 /// almost 10 MB.

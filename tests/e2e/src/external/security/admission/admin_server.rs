@@ -3,9 +3,9 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use sizegate_test_support::{Connection, Sizegate, command, eventually, http, tcp};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Sizegate, command, eventually, http, tcp};
 
-use super::{ConfigFile, HANG_TIMEOUT, guarded, write};
+use super::{ConfigFile, guarded, write};
 
 const PROTECTED: [&str; 5] = [
     "/",

@@ -9,12 +9,10 @@ use kafka_protocol::messages::{
 };
 use sizegate_test_support::client::text;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Sizegate, Topic, acl, admin, eventually, tcp,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, Topic, acl, admin, eventually, tcp,
 };
 
-use super::{
-    ConfigFile, HANG_TIMEOUT, PROXY_LOGIN, denial, grant, guarded, late, logged_in, write,
-};
+use super::{ConfigFile, PROXY_LOGIN, denial, grant, guarded, late, logged_in, write};
 
 /// Creates a topic to which ann and ben may write.
 fn shared_topic() -> Topic {

@@ -4,11 +4,9 @@ use std::sync::atomic::Ordering;
 
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use sizegate_test_support::client::text;
-use sizegate_test_support::{Connection, Sizegate, command, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Sizegate, command, eventually};
 
-use super::{
-    ConfigFile, HANG_TIMEOUT, PROXY_LOGIN, certificate, grant, guarded, late, logged_in, write,
-};
+use super::{ConfigFile, PROXY_LOGIN, certificate, grant, guarded, late, logged_in, write};
 
 const FINDING: &str = "client_certificate_shared";
 const IGNORE: &str =

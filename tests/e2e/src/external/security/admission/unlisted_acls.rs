@@ -11,11 +11,11 @@ use kafka_protocol::messages::{ApiKey, CreateAclsRequest};
 use serde_json::Value;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, Topic, acl, admin, command,
-    eventually, tcp,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, Topic, acl, admin,
+    command, eventually, tcp,
 };
 
-use super::{HANG_TIMEOUT, denial, guarded, write};
+use super::{denial, guarded, write};
 
 const WARNING: &str = "the ACLs cannot be listed";
 /// `AclPermissionType.ALLOW`

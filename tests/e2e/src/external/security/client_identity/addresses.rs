@@ -1,16 +1,14 @@
 //! Tests that sizegate takes the client's address from the PROXY protocol header.
 
-use std::time::Duration;
-
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, admin, batch, eventually, ports,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, admin, batch,
+    eventually, ports,
 };
 
 use super::haproxy::Haproxy;
 use super::{LIMIT, refusal};
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 1_000_000)];
 const HEADER: &[u8] = b"PROXY TCP4 192.0.2.7 192.0.2.1 40000 9092\r\n";
 

@@ -4,9 +4,9 @@ use std::fs;
 
 use sizegate_test_support::oauth::{self, Client};
 use sizegate_test_support::process::new_dir;
-use sizegate_test_support::{Part, Sizegate, batch_of_bytes, eventually, ports};
+use sizegate_test_support::{HANG_TIMEOUT, Part, Sizegate, batch_of_bytes, eventually, ports};
 
-use super::{HANG_TIMEOUT, lines_with, proxy, wait_until_logged_in, with_secret_file};
+use super::{lines_with, proxy, wait_until_logged_in, with_secret_file};
 
 const RULES: &str = "rules: [{name: small, topics: ['served-*'], limits: {batch_bytes: 2000}}]";
 

@@ -1,11 +1,11 @@
 //! Tests that sizegate does only a bounded amount of work for an unauthenticated or unauthorized client. The
 //! security guide states the bounds.
 
-use sizegate_test_support::Connection;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::stores::Store;
+use sizegate_test_support::{Connection, HANG_TIMEOUT};
 
-use super::{HANG_TIMEOUT, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
+use super::{UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
 use crate::trust::{TOPIC_AUTHORIZATION_FAILED, large, objects};
 
 #[test]

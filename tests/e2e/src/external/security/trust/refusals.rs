@@ -4,13 +4,12 @@ use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::fixtures::secured::{DESCRIBE_CONFIGS, WRITE, allow};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, command,
-    eventually,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic,
+    batch, command, eventually,
 };
 
 use super::{
-    AUTHORIZED, HANG_TIMEOUT, PASSWORD, UNAUTHORIZED, logged_in, secured, secured_proxy,
-    set_write_access,
+    AUTHORIZED, PASSWORD, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access,
 };
 use crate::trust::TOPIC_AUTHORIZATION_FAILED;
 

@@ -3,9 +3,9 @@
 use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::client::produce_request;
 use sizegate_test_support::stores::Store;
-use sizegate_test_support::{Part, Record, Sizegate, Topic, batch};
+use sizegate_test_support::{HANG_TIMEOUT, Part, Record, Sizegate, Topic, batch};
 
-use super::{HANG_TIMEOUT, UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
+use super::{UNAUTHORIZED, logged_in, secured, secured_proxy, set_write_access};
 use crate::trust::uploads::{orphans, produce_large};
 use crate::trust::{TOPIC_AUTHORIZATION_FAILED, large, objects, offloading};
 

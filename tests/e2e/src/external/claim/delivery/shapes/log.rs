@@ -10,10 +10,11 @@ use sizegate_test_support::batch::Batch;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, Kafka, Part, Record, Sizegate, Topic, admin, batch, command, eventually,
+    Connection, HANG_TIMEOUT, Kafka, Part, Record, Sizegate, Topic, admin, batch, command,
+    eventually,
 };
 
-use crate::external::claim::delivery::{HANG_TIMEOUT, offloading};
+use crate::external::claim::delivery::offloading;
 use crate::external::claim::deployment::folder_of;
 use crate::external::claim::redeem::Ask;
 use crate::external::gates::batch::Transactions;
