@@ -9,6 +9,12 @@ cd "$(dirname "$0")/../.."
 need_rust
 
 deny=$(cargo_deny)
-machete=$(cargo_tool cargo-machete 0.9.1)
 "$deny" --locked --workspace check licenses bans sources
-"$machete" .
+
+# Cargo warns of unused dependencies. Denying that lint in the manifests would also fail users' builds on other platforms.
+# The commands are those of `make lint lint-fuzz lint-bench`, so that nothing is compiled again.
+export CARGO_BUILD_WARNINGS=deny
+cargo clippy --locked --workspace --features external-tests --all-targets -- -D warnings
+cargo clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target --no-default-features -- -D warnings
+cargo clippy --locked --manifest-path benches/loopback/Cargo.toml --target-dir target --all-targets -- -D warnings
+cargo clippy --locked --manifest-path tests/compatibility/rskafka/Cargo.toml --target-dir target -- -D warnings
