@@ -52,7 +52,7 @@ impl Document {
                 let block: Vec<&str> = lines
                     .by_ref()
                     .take_while(|line| line.trim() != "```")
-                    .map(|line| line.strip_prefix(indent).unwrap_or(line))
+                    .map(|line| line.trim_prefix(indent))
                     .collect();
                 blocks.push(block.join("\n"));
             }
@@ -332,7 +332,7 @@ fn every_documented_sizegate_command_parses() {
     let mut count = 0;
     for document in documents() {
         for line in document.command_lines() {
-            let line = line.strip_prefix("target/release/").unwrap_or(&line);
+            let line = line.trim_prefix("target/release/");
             let parts = line.split('\'').zip([false, true].into_iter().cycle());
             let words: Vec<&str> = parts
                 .flat_map(|(part, is_quoted)| part.split(move |c| c == ' ' && !is_quoted))

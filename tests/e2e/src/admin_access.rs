@@ -16,9 +16,7 @@ pub struct Reply {
 pub fn send_get(admin: SocketAddr, path: &str, token: Option<&str>) -> TcpStream {
     let mut stream = TcpStream::connect(admin).unwrap();
     stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
-    let authorization = token.map_or(String::new(), |token| {
-        format!("Authorization: Bearer {token}\r\n")
-    });
+    let authorization = token.map_or_default(|token| format!("Authorization: Bearer {token}\r\n"));
     let request = format!("GET {path} HTTP/1.0\r\n{authorization}\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     stream

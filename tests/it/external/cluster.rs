@@ -1,6 +1,7 @@
 //! Tests the control plane against a real Kafka cluster: limits and their sources, changes, lookups, per-broker defaults
 //! and outages.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use sizegate_cluster::{LimitsError, Lookup};
@@ -118,12 +119,9 @@ fn a_topic_is_found_by_its_id_before_a_refresh_saw_it() {
         };
         assert_eq!((&*topic.name, topic.partitions()), (&*young.name, Some(2)));
         assert_eq!(topic.batch_limit(), Some((777, LimitSource::Topic)));
-        assert!(matches!(running.look_up_id(Uuid::new_v4()), Lookup::Absent));
-        assert!(matches!(running.look_up("no-such-topic"), Lookup::Absent));
-        assert!(matches!(
-            running.look_up("not a topic's name"),
-            Lookup::Absent
-        ));
+        assert_matches!(running.look_up_id(Uuid::new_v4()), Lookup::Absent);
+        assert_matches!(running.look_up("no-such-topic"), Lookup::Absent);
+        assert_matches!(running.look_up("not a topic's name"), Lookup::Absent);
     }
 }
 
@@ -144,7 +142,7 @@ fn a_deleted_topic_is_evicted_and_a_recreated_one_has_a_new_id() {
     });
     assert_ne!(first.id, second.id);
     assert!(!second.is_retired());
-    assert!(matches!(running.look_up_id(first.id), Lookup::Absent));
+    assert_matches!(running.look_up_id(first.id), Lookup::Absent);
 }
 
 #[test]
@@ -194,7 +192,7 @@ fn cached_limits_survive_a_broker_outage_and_the_control_plane_reconnects() {
     assert_eq!(topic.batch_limit(), Some((1_048_588, LimitSource::Broker)));
     assert_eq!(running.read_once(&topic, 1), Err(LimitsError::Unreachable));
     let another = running.wait(running.cluster.find_topic("another"));
-    assert!(matches!(another, Lookup::Unreachable));
+    assert_matches!(another, Lookup::Unreachable);
     kafka.restart(1);
     let running = running.up();
     assert!(running.cluster.is_reached());

@@ -1,5 +1,6 @@
 //! Tests the control plane against a real Kafka cluster with SASL, TLS and ACLs.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use sizegate_cluster::{LimitsError, Lookup, PartitionRange, ReadError};
@@ -72,7 +73,7 @@ fn a_wrong_password_error_names_the_user_and_the_mechanism() {
         );
         assert!(running.cluster.is_reached() && !running.cluster.status().is_up);
         let orders = running.wait(running.cluster.find_topic("orders"));
-        assert!(matches!(orders, Lookup::Unreachable));
+        assert_matches!(orders, Lookup::Unreachable);
     }
 }
 
@@ -134,8 +135,8 @@ fn missing_permissions_are_reported_with_the_required_acl_until_it_is_granted() 
         &sasl("SCRAM-SHA-256", SCRAM_256_USER),
     )
     .up();
-    assert!(matches!(running.look_up(&topic.name), Lookup::Hidden));
-    assert!(matches!(running.look_up_id(topic.id), Lookup::Hidden));
+    assert_matches!(running.look_up(&topic.name), Lookup::Hidden);
+    assert_matches!(running.look_up_id(topic.id), Lookup::Hidden);
 
     allow(kafka, "User:bob", &topic.name, DESCRIBE);
     let found = eventually(HANG_TIMEOUT, "the topic is visible", || {

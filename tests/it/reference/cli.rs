@@ -23,7 +23,7 @@ fn full_name(command: &Command) -> &str {
 }
 
 fn plain(text: Option<&StyledStr>) -> String {
-    text.map(ToString::to_string).unwrap_or_default()
+    text.map_or_default(ToString::to_string)
 }
 
 /// Formats help text as paragraphs, in which indented lines become code blocks.

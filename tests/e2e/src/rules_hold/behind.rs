@@ -1,6 +1,7 @@
 //! Tests that rules are enforced in three situations: a broker's metadata lags behind its log, a topic is hidden from the
 //! control plane, and the metadata has changed since the proxy read it.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::sync::{Arc, Barrier, Mutex};
 use std::time::Duration;
@@ -275,12 +276,9 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
         eventually(HANG_TIMEOUT, "the proxy finds the topic", || {
             let parts = [Part::at(&topic, 0, large())];
             let codes = send(&mut connection, version, &parts);
-            assert!(
-                matches!(
-                    codes[..],
-                    [UNKNOWN_TOPIC_OR_PARTITION | UNKNOWN_TOPIC_ID | MESSAGE_TOO_LARGE]
-                ),
-                "{codes:?}"
+            assert_matches!(
+                &codes[..],
+                [UNKNOWN_TOPIC_OR_PARTITION | UNKNOWN_TOPIC_ID | MESSAGE_TOO_LARGE]
             );
             (codes == [MESSAGE_TOO_LARGE]).then_some(())
         });
@@ -319,10 +317,7 @@ fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
             "the cached metadata expires after 5 ms",
             || {
                 let codes = send(&mut connection, version, &[Part::at(&topic, 1, large())]);
-                assert!(
-                    matches!(codes[..], [UNKNOWN_TOPIC_OR_PARTITION | MESSAGE_TOO_LARGE]),
-                    "{codes:?}"
-                );
+                assert_matches!(&codes[..], [UNKNOWN_TOPIC_OR_PARTITION | MESSAGE_TOO_LARGE]);
                 (codes == [MESSAGE_TOO_LARGE]).then_some(())
             },
         );

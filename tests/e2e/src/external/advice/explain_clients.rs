@@ -101,7 +101,7 @@ impl Case {
             "{}|{}|{}|{}|{}|{}|{}",
             self.topic,
             self.value,
-            self.key.map(|key| key.to_string()).unwrap_or_default(),
+            self.key.map_or_default(|key| key.to_string()),
             headers.unwrap_or_default(),
             self.records,
             self.content,

@@ -4,6 +4,8 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
+use std::assert_matches;
+
 use serde_json::Value;
 use sizegate_test_support::batch::random;
 use sizegate_test_support::command::{CommandOutput, sizegate};
@@ -134,10 +136,7 @@ fn tell(store: Store) {
     }
     assert!(story.failures("missing") >= 2.0);
     // The second reader causes another read only if it comes more than ten seconds later.
-    assert!(
-        matches!(corrupt_reads[..], [1.0, 1.0 | 2.0]),
-        "{corrupt_reads:?}"
-    );
+    assert_matches!(&corrupt_reads[..], [1.0, 1.0 | 2.0]);
 
     let topic = story.topic.name.as_str();
     let lies = story.command(&["fallback", topic, "--output", "json"]);

@@ -8,9 +8,7 @@ fn an_admin_server_on_loopback_rejects_foreign_host_names() {
     let sizegate = sizegate_test_support::Sizegate::start(kafka, "");
     let ask = |path: &str, host: Option<&str>| {
         let mut stream = std::net::TcpStream::connect(sizegate.admin()).unwrap();
-        let host = host
-            .map(|host| format!("Host: {host}\r\n"))
-            .unwrap_or_default();
+        let host = host.map_or_default(|host| format!("Host: {host}\r\n"));
         let version = if host.is_empty() { "1.0" } else { "1.1" };
         write!(stream, "GET {path} HTTP/{version}\r\n{host}\r\n").unwrap();
         let mut response = String::new();

@@ -1,5 +1,6 @@
 //! Tests that sizegate serves clients when its control plane cannot log in, or uses a different broker listener.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::OnceLock;
 
@@ -403,11 +404,7 @@ fn the_features_that_are_off_are_listed_in_the_log_the_status_and_the_page() {
         .arg("url", format!("http://{}", sizegate.admin()))
         .arg("features", expected.join(","))
         .run();
-    assert!(
-        matches!(&page.lines[..], [check] if check.get("error").is_none()),
-        "{:?}",
-        page.lines
-    );
+    assert_matches!(&page.lines[..], [check] if check.get("error").is_none());
     assert_eq!(sizegate.log().matches("these features are off").count(), 1);
 }
 

@@ -30,9 +30,7 @@ fn syslog_ng(proxy: &Sizegate, topic: &Topic, setting: Option<(&str, &str)>) -> 
         short(LINES_AFTER),
     ];
     std::fs::write(dir.join("input.log"), lines.concat()).unwrap();
-    let setting = setting
-        .map(|(key, value)| format!("{key:?} => {value:?}"))
-        .unwrap_or_default();
+    let setting = setting.map_or_default(|(key, value)| format!("{key:?} => {value:?}"));
     let config = format!(
         "@version: 3.35\n\
          options {{ log-msg-size(1048576); use-dns(no); dns-cache(no); time-reopen(1); }};\n\

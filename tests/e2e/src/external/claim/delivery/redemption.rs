@@ -1,5 +1,6 @@
 //! Tests that tickets are redeemed even after their rule is changed or removed, and that producers cannot forge them.
 
+use std::assert_matches;
 use std::fs;
 
 use serde_json::json;
@@ -360,11 +361,7 @@ fn a_missing_fallback_topic_is_reported_until_it_is_created() {
         .arg("phase", "fallback")
         .arg("topic", &fallback)
         .run();
-    assert!(
-        matches!(&page.lines[..], [check] if check.get("error").is_none()),
-        "{:?}",
-        page.lines
-    );
+    assert_matches!(&page.lines[..], [check] if check.get("error").is_none());
 
     kafka.create_topic(&fallback, 1, 1, &[]);
     eventually(HANG_TIMEOUT, "the warning is gone", || {

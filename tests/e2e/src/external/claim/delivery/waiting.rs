@@ -1,5 +1,6 @@
 //! Tests that no consumer moves past a record that was neither delivered nor skipped on purpose.
 
+use std::assert_matches;
 use std::fs;
 use std::time::Duration;
 
@@ -132,10 +133,7 @@ fn a_lost_value_is_looked_up_again_after_ten_seconds_and_reaches_the_fallback_to
     fs::write(folder_of(&store).join(key), content).unwrap();
     std::thread::sleep(Duration::from_secs(10));
     let digests = Vec::from_iter(read(&proxy, &topic, 2).into_values());
-    assert!(
-        matches!(&digests[..], [only] if key.ends_with(only)),
-        "{digests:?}"
-    );
+    assert_matches!(&digests[..], [only] if key.ends_with(only));
     let fallback = format!("{}.claim.missing", topic.name);
     assert_eq!(kafka.latest_offset(&fallback, 0), 2);
 }

@@ -1,6 +1,7 @@
 //! Tests against real brokers that rules stay enforced in three situations: while partitions and ACLs change, when the
 //! broker rewrites a batch, and in transactions.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -99,8 +100,9 @@ fn holds(connection: &mut Connection, version: i16, topic: &Topic, partition: i3
     );
     let sent = [Part::at(topic, partition, value(500))];
     let taken = connection.produce(version, -1, &sent).remove(0);
-    assert!(
-        matches!(taken.code, 0 | 3 | 6 | 100),
+    assert_matches!(
+        taken.code,
+        0 | 3 | 6 | 100,
         "v{version} {topic:?}-{partition}: {taken:?}"
     );
     (refused.code, taken.code) == (10, 0)

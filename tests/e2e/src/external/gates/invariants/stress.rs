@@ -5,6 +5,7 @@
 //!
 //! `SIZEGATE_STRESS_SECONDS` sets the duration, which is 20 seconds by default. `make stress` runs the test for two minutes.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Mutex;
@@ -211,7 +212,7 @@ impl World {
             .with_timeout_ms(30_000);
         let response = Connection::open(self.kafka.node(1)).ask(&request, 7);
         let created = &response.topics[0];
-        assert!(matches!(created.error_code, 0 | 36), "{created:?}");
+        assert_matches!(created.error_code, 0 | 36, "{created:?}");
         if created.error_code == 0 {
             add(&self.counts.created);
             let topic = Topic {
@@ -374,8 +375,9 @@ impl<'a> Writer<'a> {
                     .fetch_max(took, Ordering::Relaxed);
                 return add(&self.world.counts.taken);
             }
-            assert!(
-                matches!(code, 3 | 5 | 6 | 7 | 9 | 13 | 100),
+            assert_matches!(
+                code,
+                3 | 5 | 6 | 7 | 9 | 13 | 100,
                 "v{version} {life:?}-{partition}: {code} {text:?}"
             );
             add(&self.world.counts.retries);

@@ -1,5 +1,6 @@
 //! Kills and pauses brokers and proxies, changes the limits, and creates and deletes topics.
 
+use std::assert_matches;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -173,8 +174,8 @@ impl World {
                 let above = self.probe(proxy, &topic, LIMITS[1] + 1);
                 // Tolerate UNKNOWN_TOPIC_OR_PARTITION (3) and NOT_LEADER_OR_FOLLOWER (6) while the topic is new. The
                 // oversized batch must eventually get MESSAGE_TOO_LARGE (10).
-                assert!(matches!(within, 0 | 3 | 6), "{within}");
-                assert!(matches!(above, 3 | 10), "{above}");
+                assert_matches!(within, 0 | 3 | 6);
+                assert_matches!(above, 3 | 10);
                 (within == 0 && above == 10).then_some(())
             });
         }

@@ -103,9 +103,7 @@ fn write_from(source: &str, proxy: &Sizegate, topic: &Topic) -> Option<i16> {
 fn listed(found: &Value) -> Vec<Value> {
     let mut findings = found["findings"].as_array().unwrap().iter();
     let finding = findings.find(|finding| finding["rule"] == "acl_by_host");
-    finding.map_or_else(Vec::new, |finding| {
-        finding["values"].as_array().unwrap().clone()
-    })
+    finding.map_or_default(|finding| finding["values"].as_array().unwrap().clone())
 }
 
 #[test]
