@@ -2,12 +2,10 @@
 
 use std::sync::mpsc;
 
+use sizegate_test_support::HANG_TIMEOUT;
 use tokio::net::TcpStream;
 
 use super::*;
-
-/// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Starts a server with two workers on free loopback ports. Also returns its bootstrap address.
 async fn start() -> (RunningServer, SocketAddr) {

@@ -7,12 +7,13 @@ use std::time::Duration;
 use kafka_protocol::messages::{ApiKey, ListGroupsRequest, MetadataRequest};
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted::{self, Broker, Step};
-use sizegate_test_support::{Connection, Part, Record, batch, batch_of_bytes, eventually};
+use sizegate_test_support::{
+    Connection, HANG_TIMEOUT, Part, Record, batch, batch_of_bytes, eventually,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
 
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 20_000_000)];
 const SIDECAR: &str = "memory: {limit: 64MiB}\nlimits: {record_bytes: 64KiB}";
 

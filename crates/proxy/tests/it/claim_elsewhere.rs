@@ -16,13 +16,11 @@ use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, TopicName};
 use sizegate_test_support::client::{frame, text};
 use sizegate_test_support::fixtures::tickets::{SECRET, TOPIC, TicketFixture, values};
 use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
-use sizegate_test_support::{Connection, Topic, batch, batch_of_bytes, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Topic, batch, batch_of_bytes, eventually};
 use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
 
-/// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 /// A topic whose values are never offloaded.

@@ -11,9 +11,9 @@ use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::fixtures::tickets::{
-    HANG_TIMEOUT, TOPIC, TicketFixture, VERSION, broker, fetch, request, response, values,
+    TOPIC, TicketFixture, VERSION, broker, fetch, request, response, values,
 };
-use sizegate_test_support::{Record, batch, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Record, batch, eventually};
 
 use crate::claim_elsewhere::redeems;
 use crate::inside::Inside;

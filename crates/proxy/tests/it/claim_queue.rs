@@ -14,12 +14,12 @@ use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted::{Broker, Step};
-use sizegate_test_support::{Connection, ErrorKind, Part, Record, batch, eventually, scripted};
+use sizegate_test_support::{
+    Connection, ErrorKind, HANG_TIMEOUT, Part, Record, batch, eventually, scripted,
+};
 
-use crate::inside::Inside;
+use crate::inside::{Inside, MAX_CLOSE_TIME};
 
-/// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// The maximum number of queued requests per connection.
 const MAX_QUEUED: usize = 16;
 
@@ -240,7 +240,7 @@ fn next_code(connection: &mut Connection, correlation_id: i32) -> i16 {
 }
 
 fn assert_closed(connection: &mut Connection) {
-    let end = connection.read_frame_within(HANG_TIMEOUT);
+    let end = connection.read_frame_within(MAX_CLOSE_TIME);
     assert_eq!(end.err(), Some(ErrorKind::Closed));
 }
 

@@ -12,14 +12,12 @@ use kafka_protocol::messages::{
 use sizegate_test_support::batch::Codec;
 use sizegate_test_support::client::{produce_request, text};
 use sizegate_test_support::scripted::{Broker, Request, Step};
-use sizegate_test_support::{Connection, ErrorKind, Part, batch_of_bytes, scripted};
+use sizegate_test_support::{Connection, ErrorKind, HANG_TIMEOUT, Part, batch_of_bytes, scripted};
 use tokio_util::sync::CancellationToken;
 
-use crate::inside::{Inside, wait_for_first_byte};
+use crate::inside::{Inside, MAX_CLOSE_TIME, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
-/// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns two clones of one token: one for the test and one for its broker.
 fn pair() -> (CancellationToken, CancellationToken) {
@@ -77,7 +75,7 @@ fn wait_until_limit_needs_confirming(proxy: &Inside) {
 /// Asserts that the connection closes before another complete frame arrives.
 fn assert_closed(connection: &mut Connection) {
     assert_eq!(
-        connection.read_frame_within(HANG_TIMEOUT).err(),
+        connection.read_frame_within(MAX_CLOSE_TIME).err(),
         Some(ErrorKind::Closed)
     );
 }
@@ -184,7 +182,7 @@ fn assert_rubbish_closes(
     assert_works(&mut victim, &broker);
     victim.send_produce(9, -1, &[part(&broker, "orders", 0, 900)]);
     // A valid response may precede the malformed bytes.
-    while victim.read_frame_within(HANG_TIMEOUT).is_ok() {}
+    while victim.read_frame_within(MAX_CLOSE_TIME).is_ok() {}
     assert_closed(&mut victim);
     proxy.log_line(
         &victim,
@@ -335,7 +333,7 @@ fn a_broker_disconnect_closes_only_the_affected_session() {
     let proxy = Inside::start(&broker, &[], "");
     let mut connection = proxy.connect();
     assert_works(&mut connection, &broker);
-    assert!(connection.is_closed_within(HANG_TIMEOUT));
+    assert!(connection.is_closed_within(MAX_CLOSE_TIME));
     assert_works(&mut proxy.connect(), &broker);
     assert_eq!(proxy.metric("malformed_total", &[]), 0.0);
 }

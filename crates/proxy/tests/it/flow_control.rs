@@ -6,13 +6,11 @@ use kafka_protocol::messages::{ApiKey, SaslAuthenticateRequest};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted::{self, Broker, Step};
-use sizegate_test_support::{Connection, Part, Record, batch, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, batch, eventually};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use crate::inside::{Inside, wait_for_first_byte};
-
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
+use crate::inside::{Inside, MAX_CLOSE_TIME, wait_for_first_byte};
 
 fn sidecar(yaml: &str) -> (Broker, Inside) {
     let broker = Broker::healthy(&[("orders", 1, 2_000_000)]);
@@ -120,7 +118,7 @@ fn a_stalled_client_first_receives_its_outstanding_responses() {
     assert_stored(send(&proxy, &produce));
     respond.cancel();
     assert_eq!(stalled.receive_produce(9).unwrap().1[0].code, 0);
-    assert!(stalled.is_closed_within(HANG_TIMEOUT));
+    assert!(stalled.is_closed_within(MAX_CLOSE_TIME));
     proxy.log_line(&stalled, &["too slow to send a request"]);
 }
 

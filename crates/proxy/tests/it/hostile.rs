@@ -9,13 +9,13 @@ use kafka_protocol::messages::{
 };
 use sizegate_test_support::client::{frame, produce_request, text};
 use sizegate_test_support::scripted::{Broker, Step};
-use sizegate_test_support::{Connection, ErrorKind, Part, batch_of_bytes, eventually, scripted};
+use sizegate_test_support::{
+    Connection, ErrorKind, HANG_TIMEOUT, Part, batch_of_bytes, eventually, scripted,
+};
 
-use crate::inside::{Inside, wait_for_first_byte};
+use crate::inside::{Inside, MAX_CLOSE_TIME, wait_for_first_byte};
 
 const LIMIT: u64 = 1000;
-/// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn topics() -> [(&'static str, i32, u64); 3] {
     [
@@ -40,7 +40,7 @@ fn assert_works(connection: &mut Connection, broker: &Broker) {
 
 fn assert_closed(connection: &mut Connection) {
     assert_eq!(
-        connection.read_frame_within(HANG_TIMEOUT).err(),
+        connection.read_frame_within(MAX_CLOSE_TIME).err(),
         Some(ErrorKind::Closed)
     );
 }
@@ -770,7 +770,7 @@ fn a_truncated_passthrough_request_ends_the_session() {
     }
     proxy.wait_for_metric("connections", &[], 0.0);
     eventually(
-        HANG_TIMEOUT,
+        MAX_CLOSE_TIME,
         "only the control plane's connections remain",
         || (broker.open_connections() <= 2).then_some(()),
     );

@@ -2,18 +2,13 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
-use std::time::Duration;
-
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make::{batch, batch_of, value};
 use sizegate_test_support::scripted::{Broker, Step};
-use sizegate_test_support::{ErrorKind, Part, eventually};
+use sizegate_test_support::{ErrorKind, HANG_TIMEOUT, Part, eventually};
 use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
-
-/// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 fn topics() -> [(&'static str, i32, u64); 1] {
     [("orders", 4, 200_000_000)]

@@ -15,14 +15,12 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request, text};
 use sizegate_test_support::scripted::{Broker, Request, Step};
 use sizegate_test_support::{
-    Connection, ErrorKind, Part, Record, Topic, batch, batch_of_bytes, eventually,
+    Connection, ErrorKind, HANG_TIMEOUT, Part, Record, Topic, batch, batch_of_bytes, eventually,
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::inside::Inside;
+use crate::inside::{Inside, MAX_CLOSE_TIME};
 
-/// A timeout that expires only if a test hangs.
-const HANG_TIMEOUT: Duration = Duration::from_mins(1);
 /// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 const MIB: usize = 1 << 20;
@@ -285,7 +283,7 @@ fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_ba
         wait_until_arrives(&broker, frame.len() / 2 - 4);
         drop(connection);
         eventually(
-            HANG_TIMEOUT,
+            MAX_CLOSE_TIME,
             "the broker's connection closes mid-request",
             || (broker.truncated_requests() == nth + 1).then_some(()),
         );
@@ -333,7 +331,7 @@ fn a_client_that_half_closes_mid_request_gets_its_earlier_responses() {
     proxy.wait_for_workers();
     resume.cancel();
     assert_stored(&mut connection, 9, 1);
-    let end = connection.read_frame_within(HANG_TIMEOUT).err();
+    let end = connection.read_frame_within(MAX_CLOSE_TIME).err();
     assert_eq!(end, Some(ErrorKind::Closed));
     assert_eq!(broker.received_with_key(ApiKey::Produce).len(), 1);
     proxy.wait_until_nothing_is_held();
@@ -353,7 +351,7 @@ fn a_client_that_half_closes_after_the_last_byte_gets_its_response() {
     proxy.wait_for_workers();
     resume.cancel();
     assert_stored(&mut connection, 9, 1);
-    let end = connection.read_frame_within(HANG_TIMEOUT).err();
+    let end = connection.read_frame_within(MAX_CLOSE_TIME).err();
     assert_eq!(end, Some(ErrorKind::Closed));
 }
 
@@ -368,7 +366,7 @@ fn a_drain_waits_for_a_streaming_request_and_its_response() {
     proxy.wait_for_workers();
     connection.send_bytes(last);
     assert_stored(&mut connection, 13, 5);
-    let end = connection.read_frame_within(HANG_TIMEOUT).err();
+    let end = connection.read_frame_within(MAX_CLOSE_TIME).err();
     assert_eq!(end, Some(ErrorKind::Closed));
 }
 
@@ -399,7 +397,7 @@ fn a_broker_disconnect_during_a_streaming_request_closes_the_client_connection()
     let frame = large(&broker, 9, 2, 8 * MIB);
     // The broker closes the connection after the first request, so it never reads this one.
     connection.send_bytes(&frame[..frame.len() / 2]);
-    assert!(connection.is_closed_within(HANG_TIMEOUT));
+    assert!(connection.is_closed_within(MAX_CLOSE_TIME));
     proxy.wait_until_nothing_is_held();
 }
 
@@ -607,7 +605,7 @@ fn spliced_and_copied_fetch_responses_arrive_byte_for_byte() {
                         }
                         if is_slow {
                             connection.half_close();
-                            let end = connection.read_frame_within(HANG_TIMEOUT).err();
+                            let end = connection.read_frame_within(MAX_CLOSE_TIME).err();
                             assert_eq!(end, Some(ErrorKind::Closed));
                         }
                     });

@@ -11,12 +11,12 @@ use kafka_protocol::messages::share_fetch_request::{
 };
 use kafka_protocol::messages::{ApiKey, GroupId, ShareFetchRequest, ShareFetchResponse};
 use sizegate_test_support::client::text;
-use sizegate_test_support::fixtures::tickets::{HANG_TIMEOUT, TOPIC, TicketFixture, values};
+use sizegate_test_support::fixtures::tickets::{TOPIC, TicketFixture, values};
 use sizegate_test_support::scripted::{Broker, Step, share_fetch_response};
-use sizegate_test_support::{Connection, batch, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, batch, eventually};
 
 use crate::claim_elsewhere::redeems;
-use crate::inside::Inside;
+use crate::inside::{Inside, MAX_CLOSE_TIME};
 
 /// The duration of an acquisition lock, which must not expire during a test.
 const LOCK_MS: i32 = 3_600_000;
@@ -139,7 +139,7 @@ fn a_drain_waits_for_a_share_fetch_only_if_it_has_acknowledgements() {
         (broker.received_with_key(ApiKey::ShareFetch).len() == 2).then_some(())
     });
     proxy.drain();
-    assert!(fetching.is_closed_within(HANG_TIMEOUT));
+    assert!(fetching.is_closed_within(MAX_CLOSE_TIME));
     assert!(!acknowledging.is_closed_within(Duration::from_millis(500)));
     answered.cancel();
     assert!(acknowledging.read_frame_within(HANG_TIMEOUT).is_ok());

@@ -12,10 +12,10 @@ use kafka_protocol::messages::{
 };
 use sizegate_test_support::client::text;
 use sizegate_test_support::fixtures::fetch::{fetch_request, partition_request};
-use sizegate_test_support::fixtures::tickets::{HANG_TIMEOUT, SECRET, values};
+use sizegate_test_support::fixtures::tickets::{SECRET, values};
 use sizegate_test_support::scripted::{Broker, Step, share_fetch_response};
 use sizegate_test_support::scripted_s3::{Fault, S3};
-use sizegate_test_support::{Connection, Part, Record, batch, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, batch, eventually};
 use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;

@@ -7,11 +7,11 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, ProduceRequest, TopicName};
 use sizegate_test_support::client::{frame, text};
 use sizegate_test_support::scripted::{Broker, Request, Step, default_response};
-use sizegate_test_support::{Connection, Part, Random, batch_of_bytes, eventually};
+use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Random, batch_of_bytes, eventually};
 use tokio_util::sync::CancellationToken;
 
-use super::{HANG_TIMEOUT, LITTLE, MIB, assert_stored, broker, large, produce, topics};
-use crate::inside::Inside;
+use super::{LITTLE, MIB, assert_stored, broker, large, produce, topics};
+use crate::inside::{Inside, MAX_CLOSE_TIME};
 
 /// Sends `bytes` in pieces of random sizes.
 fn send_in_pieces(connection: &mut Connection, mut bytes: &[u8], random: &mut Random) {
@@ -292,7 +292,7 @@ fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
     assert!((1..=4 * 2 * LITTLE).contains(&held), "{held} bytes held");
     resume.cancel();
     for connection in &mut left {
-        assert!(connection.is_closed_within(HANG_TIMEOUT));
+        assert!(connection.is_closed_within(MAX_CLOSE_TIME));
     }
     // Later connections on both workers must forward exactly their own bytes.
     for nth in 0..12 {
