@@ -95,8 +95,9 @@ impl ClaimTopic {
         }))
     }
 
-    /// Returns whether the topic is assumed to be compacted if sizegate may not describe it. Only a topic without a rule is
-    /// judged by its store, because a rule by age then uses the reference store too.
+    /// Returns whether to assume that the topic is compacted if sizegate may not describe it. That applies to a topic in the
+    /// reference store, unless its rule's lifetime is by age: such a rule also uses the reference store when it cannot read
+    /// the topic's settings, so the store says nothing about the topic.
     pub(crate) fn may_be_compacted(&self, is_in_reference_store: impl FnOnce() -> bool) -> bool {
         self.lifetime != Some(Lifetime::Age) && is_in_reference_store()
     }

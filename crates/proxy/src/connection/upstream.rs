@@ -184,7 +184,7 @@ impl Upstream {
         }
     }
 
-    /// Widens the socket if a Fetch response of this size calls for that.
+    /// Gives the socket a wide receive buffer if a Fetch response of this size needs one.
     #[inline]
     pub(super) fn on_fetch_response(&mut self, frame_bytes: usize, shared: &Shared) {
         if let (Some(slots), Connection::Open(stream)) = (&shared.wide_slots, &self.connection) {
@@ -193,7 +193,7 @@ impl Upstream {
         }
     }
 
-    /// Returns the most that the socket's receive buffer holds, if it is wide.
+    /// Returns the capacity of the socket's receive buffer, if it is a wide one.
     pub(super) const fn wide_bytes(&self) -> Option<usize> {
         self.window.wide_bytes()
     }
@@ -387,7 +387,7 @@ fn address_of(route: Route, shared: &Shared) -> Option<HostPort> {
     shared.cluster.node_address(node_id)
 }
 
-/// Lists the brokers for a connection to `address`.
+/// Lists the live brokers, and identifies the one at `address`.
 fn brokers_seen_from(address: Option<&HostPort>, shared: &Shared) -> Brokers {
     let cluster = &shared.cluster;
     let node_ids = cluster.node_ids().into_iter();

@@ -82,7 +82,7 @@ impl Rewriter {
             .find(|batch| batch.kind == RewriteKind::Offload && !is_observed(batch))
         {
             offload::confirm_cluster(&self.shared, offloaded.node_id, deadline).await;
-            // A dry run has its families from the start.
+            // Only a dry run has no `permissions`. It knows the families from the start, so it need not wait for them.
             if self.permissions.is_some() {
                 let _ =
                     tokio::time::timeout_at(deadline.into(), self.shared.await_families()).await;

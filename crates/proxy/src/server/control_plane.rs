@@ -24,8 +24,8 @@ pub async fn track_cluster(shared: &Arc<Shared>, shutdown: &CancellationToken) {
     );
 }
 
-/// Like [`track_cluster`], but reads the limits of only the matching topics and their families. Reading those of thousands of
-/// others would take longer than a command's own work.
+/// Works like [`track_cluster`], but reads the limits of only the matching topics and their families. Reading the limits of
+/// thousands of other topics would take longer than the command itself.
 pub async fn track_topics(
     shared: &Arc<Shared>,
     patterns: Vec<TopicPattern>,

@@ -137,7 +137,8 @@ impl Shared {
             let members = family.members.iter();
             let found =
                 Vec::from_iter(members.filter_map(|it| self.misalignment(&policy, family, it)));
-            // `check --cluster` reports all problems of a detected family as the first finding.
+            // `check --cluster` reports a detected family only under the first of its findings, so ignoring that one silences
+            // the whole family.
             let first = found.iter().map(|it| it.finding).min();
             let mut reported = found.iter().filter(|it| Some(it.finding) == first);
             if !(is_detected(family) && reported.all(is_ignored)) {
@@ -239,7 +240,7 @@ pub(super) struct Misalignment {
     pub pair: (Arc<str>, Arc<str>),
     pub membership: Membership,
     pub alignment: Alignment,
-    /// The finding that `ignore` must name to accept it.
+    /// The finding that `ignore` must name to suppress this misalignment.
     pub finding: FindingRule,
     pub reasons: Vec<String>,
 }

@@ -35,7 +35,7 @@ impl MisalignmentLog {
         self.update_declared(&declared);
     }
 
-    /// Logs one line if there are new misalignments, which names the first of them.
+    /// Logs one line for all new misalignments. It names the first one and counts the others.
     fn update_detected(&mut self, misalignments: &[&Misalignment]) {
         let before = std::mem::take(&mut self.detected);
         self.detected = misalignments.iter().map(|it| it.pair.clone()).collect();

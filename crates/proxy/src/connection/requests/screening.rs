@@ -1,7 +1,7 @@
 //! Keeps out the clients that a broker would serve only because it sees sizegate's certificate or address.
 //!
 //! Invariant: before a client has passed, only ApiVersions, SASL requests and the tokens of mechanisms that sizegate reads
-//! reach the broker. Another mechanism's raw token cannot be told from a request, so it counts as one.
+//! reach the broker. A raw token of any other mechanism is indistinguishable from a request, so it is treated as one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -52,7 +52,8 @@ impl Screening {
     }
 }
 
-/// Waits for what a new replica has yet to learn: the ACLs, and the declared families, whose members inherit their rules.
+/// Returns the state in which a connection waits until a new replica has read the ACLs and the declared families, or `None`
+/// if it need not wait. The families matter because a member inherits the rule of its main topic.
 fn first_wait(link: &Link) -> Option<State> {
     let shared = &link.ctx.shared;
     let address = link.ctx.client.address.ip();

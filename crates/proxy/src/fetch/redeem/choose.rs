@@ -37,7 +37,7 @@ pub(super) struct ChosenTicket {
     /// The identity of its record.
     pub id: RecordId,
     pub state: TicketState,
-    /// An earlier read that found the value lost, so long ago that `state` reads it again.
+    /// An earlier read that found the value lost. Its result is older than [`LOSS_TTL`], so `state` reads the value again.
     pub old_loss: Option<PendingValue>,
 }
 

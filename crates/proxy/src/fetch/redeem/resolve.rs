@@ -90,8 +90,10 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
     }
 }
 
-/// Waits for the reads that check an old loss, whatever other records the response has. Unless such a read has a result by the
-/// deadline, the old one applies, or a slow consumer would stay behind the value until its backlog ends.
+/// Waits for the reads that recheck a value that was found lost earlier, even if the response has other records to deliver.
+///
+/// If such a read has no result by the deadline, the earlier result applies. Otherwise a slow consumer would be stuck at this
+/// value until its backlog ends.
 async fn recheck_old_losses(chosen: &mut [ChosenPartition], deadline: Instant) {
     for ticket in chosen.iter_mut().flat_map(|it| &mut it.tickets) {
         if let (Some(old_loss), TicketState::Reading(read)) =

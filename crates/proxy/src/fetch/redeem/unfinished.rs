@@ -3,7 +3,7 @@
 //! The shared cache forgets a loss within seconds, because the object may be restored. A consumer that is away for longer would
 //! otherwise start the same lookup with every request, and never see it end.
 //!
-//! Invariant: a read serves only the same record, and only the connection's next response that has its partition.
+//! Invariant: a read is reused only for the same record, and only in the connection's next response that includes its partition.
 
 use std::collections::HashMap;
 

@@ -203,7 +203,7 @@ impl Backlog {
         i32::try_from(self.window.min(cap)).unwrap_or(i32::MAX)
     }
 
-    /// Returns whether the recent values leave room for more than this many records.
+    /// Returns whether the window, which follows the sizes of recent values, is larger than this many records.
     pub(super) fn has_outgrown(&self, records: i32) -> bool {
         self.window > records.unsigned_abs().into()
     }

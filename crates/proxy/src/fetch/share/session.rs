@@ -284,7 +284,8 @@ impl ShareSession {
             limits.min_bytes = asked.min_bytes.min(1);
             limits.max_records = window;
             limits.batch_size = asked.batch_size.min(window);
-            // In this mode, the broker sends a whole batch again for each part of it, which only large values justify.
+            // In record-limit mode, the broker sends the whole batch again for each part that is acquired. Only large values
+            // justify that cost.
             if !backlog.has_outgrown(window) {
                 limits.acquire_mode = asked.acquire_mode.and(Some(ShareLimits::RECORD_LIMIT_MODE));
             }

@@ -22,7 +22,7 @@ pub(crate) fn note_batch(metrics: &TopicMetrics, measured: &Measured, client: &C
     }
 }
 
-/// Notes the largest record of a batch of any size.
+/// Notes the largest record of a batch, regardless of the batch's size.
 pub(crate) fn note_largest(metrics: &TopicMetrics, measured: &Measured, client: &ClientInfo) {
     note_record(metrics, largest_record(measured), client);
 }

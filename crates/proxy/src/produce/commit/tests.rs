@@ -224,7 +224,8 @@ impl Case {
         self.kinds.extend(is_reached.then_some(kind));
     }
 
-    /// Checks that every sentence is one of the twin's or replaces its remedy, and that only advice and details are missing.
+    /// Checks that every sentence is also in the twin's message or replaces the twin's remedy, and that only advice and
+    /// details are missing.
     fn check_sentences(&mut self, twin: &str) -> Outcome {
         let text = self.refused.record.text.clone();
         let own = sentences(&text);

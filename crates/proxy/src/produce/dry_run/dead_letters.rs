@@ -1,4 +1,4 @@
-//! Tests the room for dead letters with the proxy's evaluator, on generated files and listings.
+//! Tests the headroom for dead letters with the proxy's evaluator, on generated configuration files and topic lists.
 
 mod model;
 
@@ -104,7 +104,7 @@ impl Proxy {
         }
     }
 
-    /// Returns the valid files of this run's seeds, each with its policy.
+    /// Generates one valid file for each seed of this run, and returns it with its policy.
     fn files(&self) -> impl Iterator<Item = (File, Arc<Policy>)> {
         let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
         (first..first + FILES).map(|seed| {
@@ -144,9 +144,9 @@ fn dead_letter(record: &Record, headroom_bytes: usize) -> Record {
         .unwrap()
 }
 
-/// Returns the case of the reference's list that applies, in which sizegate may refuse the dead
+/// Returns the exception that applies, if any. The reference lists these cases, in which sizegate may refuse the dead
 /// letter of an accepted record.
-fn excuse(
+fn exception(
     file: &File,
     name: &Name,
     producer: Option<&str>,
@@ -157,8 +157,8 @@ fn excuse(
         let has_own_rule = rule.is_some_and(|rule| !rule.matches(name.main));
         return has_own_rule.then_some("a declared member's own rule");
     }
-    let of_main = file.written(name.main, producer);
-    let own = file.written(name.topic, writer);
+    let of_main = file.configured_limits(name.main, producer);
+    let own = file.configured_limits(name.topic, writer);
     let is_implied = name.possible_mains.contains(&name.main)
         || of_main
             .iter()
@@ -168,9 +168,12 @@ fn excuse(
             && file.set_by_rule(name.main, producer, key).is_none();
         !of_main.contains_key(key) || has_larger_default
     };
-    if name.ordinary.is_empty() || !is_implied {
+    if name.ordinary_names.is_empty() || !is_implied {
         Some("another name")
-    } else if own.keys().any(|key| file.is_exact(name, writer, key)) {
+    } else if own
+        .keys()
+        .any(|key| file.is_for_dead_letters(name, writer, key))
+    {
         Some("a limit for dead letters")
     } else if own.iter().any(main_lacks) {
         Some("a main topic that lacks the limit")
@@ -195,8 +198,8 @@ fn the_dead_letter_of_an_accepted_record_is_not_refused() {
                 let send = &mut proxy.producer(&policy, main, producer);
                 let largest = SHAPES.map(|shape| shape(largest_within(send, shape)));
                 for name in NAMES.iter().filter(|name| name.main == main) {
-                    if let Some(excuse) = excuse(&file, name, producer, writer) {
-                        *counts.entry(excuse).or_default() += 1;
+                    if let Some(exception) = exception(&file, name, producer, writer) {
+                        *counts.entry(exception).or_default() += 1;
                         continue;
                     }
                     *counts.entry("promised").or_default() += 1;
@@ -221,11 +224,11 @@ fn the_dead_letter_of_an_accepted_record_is_not_refused() {
 }
 
 #[test]
-fn a_name_gains_exactly_the_room_of_the_rule_and_no_other_verdict_changes() {
+fn a_dead_letter_topic_gains_exactly_the_documented_headroom_and_no_other_verdict_changes() {
     let proxy = Proxy::new();
     let mut gains = 0;
     for (file, policy) in proxy.files() {
-        let undetected = proxy.compile(&file.yaml(false), &file.listed).unwrap();
+        let without_detection = proxy.compile(&file.yaml(false), &file.listed).unwrap();
         let names = NAMES.iter().map(|name| (name.topic, Some(name)));
         for (topic, name) in names.chain(MAINS.map(|main| (main, None))) {
             for client in [None, Some(JOB)] {
@@ -234,7 +237,7 @@ fn a_name_gains_exactly_the_room_of_the_rule_and_no_other_verdict_changes() {
                     file.listed,
                     file.yaml(true)
                 );
-                let raised = name.and_then(|name| file.raised(name, client));
+                let raised = name.and_then(|name| file.raised_limits(name, client));
                 // The expected verdicts are those of an ordinary topic with the raised limits.
                 let expected_policy = match &raised {
                     Some(limits) => {
@@ -243,11 +246,11 @@ fn a_name_gains_exactly_the_room_of_the_rule_and_no_other_verdict_changes() {
                         let yaml = format!("families: {{detect: false}}\nrules: [{rule}]");
                         proxy.compile(&yaml, &[]).expect(&context)
                     }
-                    None => Arc::clone(&undetected),
+                    None => Arc::clone(&without_detection),
                 };
                 let mut send = proxy.producer(&policy, topic, client);
                 let mut expected = proxy.producer(&expected_policy, topic, client);
-                let mut before = proxy.producer(&undetected, topic, client);
+                let mut before = proxy.producer(&without_detection, topic, client);
                 for shape in SHAPES {
                     let limit = largest_within(&mut expected, shape);
                     for bytes in [limit.saturating_sub(1), limit, limit + 1, MAX_BYTES] {

@@ -66,7 +66,7 @@ impl Evaluator {
             let topic = &measured.topic;
             let partition_entry = evaluated.partition_entry;
             let kind = RewriteKind::of(&topic.policy, violation).or_else(|| {
-                // Observe mode only estimates an offload, unless the retention may prevent it.
+                // Observe mode only estimates an offload. It plans one if the topic's retention may prevent the offload.
                 let is_in_doubt = topic.policy.would_offload(violation) && self.may_outlive(topic);
                 is_in_doubt.then_some(RewriteKind::Offload)
             })?;
@@ -122,7 +122,7 @@ impl Evaluator {
         batches
     }
 
-    /// Returns whether the cached settings show that a topic or one of its members outlives the objects.
+    /// Returns whether the cached settings show that a topic or one of its members keeps tickets longer than their objects.
     fn may_outlive(&self, topic: &TopicHandle) -> bool {
         let policy = self.shared.policy.load();
         let cluster = &self.shared.cluster;

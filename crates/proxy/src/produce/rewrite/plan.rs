@@ -48,14 +48,14 @@ pub(crate) enum Obstacle {
     TooLargeToOffload,
     /// This topic or family member would keep a ticket for longer than its object.
     Outlives(Outliving),
-    /// The batch is for a member that outlives the objects, and the broker accepts it. It is exempt from the limits that its
-    /// tickets would have met.
+    /// The batch is for a family member that keeps records longer than the objects, and the broker accepts it unchanged. It is
+    /// exempt from the limits that offloading would have satisfied.
     StoredUnchanged,
-    /// The settings of this topic or family member are unread.
+    /// The settings of this topic or family member have not been read yet.
     Unread(Arc<str>),
     /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, TicketVerifyError),
-    /// The values were not stored because of this fault, which a retry may not meet.
+    /// The values were not stored because of this fault. A retry may succeed.
     NotStored(Fault, Failure),
 }
 
@@ -186,7 +186,8 @@ impl Job {
     }
 }
 
-/// Returns the size up to which sizegate's compressor shows that the broker's meets a limit. It allows 3% for their difference.
+/// Returns the largest output of sizegate's compressor for which the broker's compressor is assumed to stay within
+/// `limit_bytes`. The margin for the difference between the two is 3%.
 pub(super) const fn converted_limit_bytes(limit_bytes: u64) -> u64 {
     limit_bytes.saturating_sub(limit_bytes / 32)
 }

@@ -1,6 +1,7 @@
 //! Reads the topic settings on which a request's rewrites depend, once for all of its batches.
 //!
-//! Invariant: a request waits long for a slow broker only if the cached settings are missing, or would stand in a batch's way.
+//! Invariant: a request waits long for a slow broker only if the cached settings are missing, would prevent a batch's
+//! rewrite, or must be recent (see `needs_recent_settings`).
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -27,7 +28,7 @@ const MAX_RECHECK_WAIT: Duration = Duration::from_millis(250);
 /// The settings that one request has read.
 pub(super) struct Settings {
     cluster: Cluster,
-    /// The policy with the latest families. A batch keeps the rule of its own.
+    /// The policy with the latest families. Each batch still uses the rule with which it was evaluated.
     policy: Arc<Policy>,
     began: Instant,
     /// The topics about which a broker has answered.
@@ -89,17 +90,19 @@ impl Settings {
         let soon = deadline.min(after(MAX_RECHECK_WAIT));
         match timeout_at(soon.into(), &mut reading).await {
             Ok(found) => found,
-            Err(_) if needs_recent || batches.iter().any(|it| self.is_held_up_by(it, name)) => {
+            Err(_)
+                if needs_recent || batches.iter().any(|it| self.is_blocked_by_cache(it, name)) =>
+            {
                 timeout_at(deadline.into(), reading).await.ok()?
             }
             Err(_) => None,
         }
     }
 
-    /// Returns whether a batch cannot do with a topic's cached settings.
-    fn is_held_up_by(&self, batch: &ToRewrite, name: &str) -> bool {
+    /// Returns whether a topic's cached settings are missing, or would prevent a batch's rewrite.
+    fn is_blocked_by_cache(&self, batch: &ToRewrite, name: &str) -> bool {
         let cached = self.cluster.settings(name);
-        // A declared member that is not listed rarely exists.
+        // A declared member that is missing from the cached topics probably does not exist.
         let is_listed = name == &*batch.topic.name || self.cluster.topic(name).is_some();
         (is_listed && cached == SettingsLookup::Unread)
             || match batch.kind {
@@ -130,13 +133,13 @@ impl Settings {
         )
     }
 
-    /// Returns a topic on which a batch's placement depends, and whose settings are denied.
+    /// Returns a topic on which a batch's placement depends, and whose settings sizegate may not read.
     pub(super) fn denied(&self, batch: &ToRewrite) -> Option<Arc<str>> {
         let mut names = self.needed_by(batch).into_iter();
         names.find(|name| matches!(self.of(batch, name), SettingsLookup::Denied(_)))
     }
 
-    /// Returns whether a batch must be sent again, because the settings of this topic are unread.
+    /// Returns whether a batch must be sent again, because the settings of this topic have not been read yet.
     pub(super) fn postpones(&self, batch: &ToRewrite, name: &str) -> bool {
         self.of(batch, name) == SettingsLookup::Unread
             && self
@@ -163,7 +166,8 @@ impl Settings {
     }
 }
 
-/// Returns whether older settings could refuse a batch for good: those of its side topic, and those that permit a placeholder.
+/// Returns whether a topic's settings must be recent, because stale ones could cause a permanent refusal. That applies to the
+/// side topic of a diverted batch, and to the batch's own topic if its rule has a placeholder.
 fn needs_recent_settings(batch: &ToRewrite, name: &str) -> bool {
     batch.kind == RewriteKind::Divert
         && (name != &*batch.topic.name || batch.topic.policy.placeholder.is_some())

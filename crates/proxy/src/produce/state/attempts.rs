@@ -33,7 +33,7 @@ impl fmt::Display for AttemptId {
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
     connection: u32,
-    /// The errors of each partition since its first batch with a record to divert.
+    /// The number of errors for each partition, counted from its first batch with a record to divert.
     errors: BTreeMap<(OwnedKey, i32), u32>,
 }
 

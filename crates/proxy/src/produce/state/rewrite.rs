@@ -40,7 +40,7 @@ pub(crate) struct ToRewrite {
     pub decode: Decode,
     pub acks: Acks,
     pub timeout_ms: i32,
-    /// The value that tells its copies from those of a retry; `None` if it is offloaded.
+    /// The id that distinguishes this batch's copies from those of a retry, or `None` if the batch is offloaded.
     pub attempt: Option<AttemptId>,
 }
 
@@ -174,7 +174,7 @@ pub(crate) enum OffloadError {
     /// The record with this index has the ticket header but is not a valid ticket.
     Forged(u32, TicketVerifyError),
     Failed(Fault, Failure),
-    /// The settings of this topic or family member are unread.
+    /// The settings of this topic or family member have not been read yet.
     Unread(Arc<str>),
 }
 
@@ -285,7 +285,7 @@ impl DivertError {
         })
     }
 
-    /// Returns the error for an operator, without the words that address the producer.
+    /// Describes the error for an operator, without the advice for the producer.
     pub(crate) fn cause(&self) -> String {
         match self {
             Self::Transient(reason) => format!("a copy could not be written in time ({reason})"),

@@ -1,4 +1,4 @@
-//! Generates configuration files, and derives from the manual's rule which limits a topic has.
+//! Generates configuration files, and derives each topic's limits as the manual describes.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ pub(super) struct Name {
     pub main: &'static str,
     /// The main topics that the name implies.
     pub possible_mains: &'static [&'static str],
-    /// Empty unless the topic is named like a member.
-    pub ordinary: &'static [&'static str],
+    /// Similar names that do not suggest dead letters. The list is empty unless the topic is named like a member.
+    pub ordinary_names: &'static [&'static str],
 }
 
 const fn name(
     topic: &'static str,
     main: &'static str,
     possible_mains: &'static [&'static str],
-    ordinary: &'static [&'static str],
+    ordinary_names: &'static [&'static str],
 ) -> Name {
     Name {
         topic,
         main,
         possible_mains,
-        ordinary,
+        ordinary_names,
     }
 }
 
@@ -224,8 +224,8 @@ impl File {
         !matches!(self.action(topic, client), "observe" | "offload")
     }
 
-    /// Returns the limits of a topic's rule, and the top-level ones that it omits.
-    pub(super) fn written(&self, topic: &str, client: Option<&str>) -> Limits {
+    /// Returns the limits of a topic's rule, with the top-level limit for each key that the rule omits.
+    pub(super) fn configured_limits(&self, topic: &str, client: Option<&str>) -> Limits {
         let mut limits = self.limits.clone();
         for (key, bytes) in self.rule(topic, client).iter().flat_map(|it| &it.limits) {
             match bytes {
@@ -252,21 +252,21 @@ impl File {
     }
 
     /// Returns whether the limit of this key was written for dead letters.
-    pub(super) fn is_exact(&self, name: &Name, client: Option<&str>, key: &str) -> bool {
+    pub(super) fn is_for_dead_letters(&self, name: &Name, client: Option<&str>, key: &str) -> bool {
         self.rule(name.topic, client).is_some_and(|rule| {
-            rule.limits.contains_key(key) && !name.ordinary.iter().any(|it| rule.matches(it))
+            rule.limits.contains_key(key) && !name.ordinary_names.iter().any(|it| rule.matches(it))
         })
     }
 
-    /// Returns a topic's limits with the room for dead letters, or `None` if it gets no room.
-    pub(super) fn raised(&self, name: &Name, client: Option<&str>) -> Option<Limits> {
+    /// Returns a topic's limits with the headroom for dead letters, or `None` if it gets no headroom.
+    pub(super) fn raised_limits(&self, name: &Name, client: Option<&str>) -> Option<Limits> {
         let rewrites = matches!(self.action(name.topic, client), "divert" | "offload");
-        if name.ordinary.is_empty() || rewrites || self.is_declared(name.topic) {
+        if name.ordinary_names.is_empty() || rewrites || self.is_declared(name.topic) {
             return None;
         }
-        let mut limits = self.written(name.topic, client);
+        let mut limits = self.configured_limits(name.topic, client);
         for (key, bytes) in &mut limits {
-            if self.is_exact(name, client, key) {
+            if self.is_for_dead_letters(name, client, key) {
                 continue;
             }
             for main in name.possible_mains {

@@ -61,7 +61,7 @@ pub(super) async fn destination(
     {
         return Err(DivertError::Unread(Arc::clone(unread)));
     }
-    // Without them, the broker enforces the limit.
+    // If no recent limits are known, the broker enforces the side topic's limit.
     let limits = settings.recent_limits(batch, &name);
     // An observed plan needs the check that the broker would make on the write. A dry run may have another login than the proxy,
     // so its own permissions say nothing.

@@ -132,7 +132,7 @@ pub(super) fn text(
         known @ SettingsLookup::Known(_) if known.compacts() == Some(false) => {
             Ok(Some(Arc::clone(text)))
         }
-        // A batch that needs placeholders is better retried than refused.
+        // This batch needs placeholders, so ask for a retry instead of refusing it.
         SettingsLookup::Unread if batch.is_sequenced() => {
             Err(DivertError::Unread(Arc::clone(topic)))
         }

@@ -1,4 +1,4 @@
-//! The obstacles to offloading that pass, and that a producer therefore retries.
+//! Builds the transient obstacles to offloading, after which a producer retries.
 
 use sizegate_store::Failure;
 use sizegate_telemetry::Fault;

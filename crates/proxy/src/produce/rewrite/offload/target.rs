@@ -20,7 +20,7 @@ use crate::produce::state::ToRewrite;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
     Store(StoreKind),
-    /// By age, and only if the broker would refuse the client's own batch.
+    /// The store whose objects expire by age, but only if the broker would refuse the client's original batch.
     LastResort,
 }
 
@@ -91,7 +91,7 @@ async fn has_room(
     Ok(!matches!(inspecting.await?, InspectVerdict::Over(_)))
 }
 
-/// Returns whether the broker accepts the client's own batch: as received, after decompression, and in the topic's codec.
+/// Returns whether the broker accepts the client's original batch: as received, after decompression, and in the topic's codec.
 pub(super) fn is_stored_unchanged(job: &Job, open: &OpenBatch, largest_record_bytes: u64) -> bool {
     let batch = &job.batch;
     let facts = &job.batch.measured.facts;
