@@ -187,7 +187,7 @@ fn less_room_for_dead_letters_is_stricter_for_a_name_like_a_members() {
             "x-dlt",
             [12_000, 10_000],
         ),
-        // The main topics accept more, but no longer bound their dead letters.
+        // The main topics accept more, but their limit no longer bounds the size of their dead letters.
         (
             with_rule("reject"),
             with_rule("observe"),

@@ -20,8 +20,8 @@ const RANGE: Range<u16> = 20_000..30_976;
 const BLOCK: u16 = 33;
 /// The number of random blocks to try before concluding that none is free.
 const MAX_ATTEMPTS: usize = 10_000;
-/// The number of later leases that must end before a lease's ports are used again. A test may rely on the silence of a proxy that
-/// it has dropped, and its clients may still be reconnecting.
+/// The number of later leases that must end before a lease's ports are used again. A test may expect that nothing answers at
+/// the address of a proxy that it has dropped, and its clients may still be reconnecting.
 const QUARANTINED_LEASES: usize = 300;
 
 struct Block {

@@ -227,7 +227,9 @@ impl Link {
             (Ok(key @ (ApiKey::Metadata | ApiKey::FindCoordinator)), _) => {
                 self.named(body, key, version)
             }
-            (Ok(ApiKey::DescribeConfigs), Configs::Failing(code)) => failed(body, version, code),
+            (Ok(ApiKey::DescribeConfigs), Configs::Failing(code)) => {
+                with_config_errors(body, version, code)
+            }
             (Ok(ApiKey::DescribeConfigs), Configs::Slow(delay)) => {
                 std::thread::sleep(delay);
                 body
@@ -263,7 +265,7 @@ impl Link {
     }
 }
 
-/// Removes a response's header, and returns a buffer that starts with it.
+/// Moves the header from `response` into a new buffer, and returns that buffer.
 fn take_header(response: &mut Bytes, key: ApiKey, version: i16) -> BytesMut {
     let header_version = key.response_header_version(version);
     let mut out = BytesMut::new();
@@ -273,7 +275,7 @@ fn take_header(response: &mut Bytes, key: ApiKey, version: i16) -> BytesMut {
 }
 
 /// Returns a DescribeConfigs response in which every resource has this error.
-fn failed(mut response: Bytes, version: i16, error_code: i16) -> Bytes {
+fn with_config_errors(mut response: Bytes, version: i16, error_code: i16) -> Bytes {
     let mut out = take_header(&mut response, ApiKey::DescribeConfigs, version);
     let mut described = DescribeConfigsResponse::decode(&mut response, version).unwrap();
     for result in &mut described.results {

@@ -111,7 +111,7 @@ impl State {
                     return respond(from, status, body);
                 }
                 Condition::RateLimited(limit)
-                    if is_request && self.exceeds(limit, &buffer[..bytes]) =>
+                    if is_request && self.exceeds_rate_limit(limit, &buffer[..bytes]) =>
                 {
                     return respond(from, "503 Slow Down", SLOW_DOWN);
                 }
@@ -132,8 +132,8 @@ impl State {
         }
     }
 
-    /// Counts a request if one starts here, and returns whether it is beyond this second's limit.
-    fn exceeds(&self, limit: u32, data: &[u8]) -> bool {
+    /// Counts a request if `data` starts one, and returns whether it exceeds the limit for the current second.
+    fn exceeds_rate_limit(&self, limit: u32, data: &[u8]) -> bool {
         let methods = ["GET /", "HEAD /", "PUT /", "POST /", "DELETE /"];
         if !methods
             .iter()

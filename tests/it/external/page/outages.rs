@@ -10,7 +10,7 @@ use sizegate_test_support::{
 
 use super::{BROWSING, assert_all_passed, connect, send};
 
-fn look(sizegate: &Sizegate, phase: &str, checks: usize, arguments: &[(&str, &str)]) {
+fn check_page(sizegate: &Sizegate, phase: &str, checks: usize, arguments: &[(&str, &str)]) {
     let mut browser = Program::browser("outages.mjs")
         .arg("url", format!("http://{}", sizegate.admin()))
         .arg("phase", phase);
@@ -57,7 +57,7 @@ fn a_broken_store_is_named_in_every_view_until_it_works_again() {
     fs::rename(&store, &away).unwrap();
     fs::write(&store, "").unwrap();
     assert_eq!(scan(&sizegate, &topic), 19);
-    look(
+    check_page(
         &sizegate,
         "store",
         6,
@@ -76,7 +76,7 @@ fn a_broken_store_is_named_in_every_view_until_it_works_again() {
             .all(|it| it["is_failing"] == false)
             .then_some(())
     });
-    look(&sizegate, "recovered", 1, &[("topic", &topic)]);
+    check_page(&sizegate, "recovered", 1, &[("topic", &topic)]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_side_topic_without_a_leader_is_named_in_every_view_until_it_has_one() {
     assert_eq!(scan(&sizegate, "logs"), 0);
     kafka.shut_down(second);
     assert_eq!(scan(&sizegate, "logs"), 19);
-    look(
+    check_page(
         &sizegate,
         "side",
         6,
@@ -101,7 +101,7 @@ fn a_side_topic_without_a_leader_is_named_in_every_view_until_it_has_one() {
     eventually(HANG_TIMEOUT, "the side topic works", || {
         (scan(&sizegate, "logs") == 0).then_some(())
     });
-    look(&sizegate, "recovered", 1, &[("topic", "logs")]);
+    check_page(&sizegate, "recovered", 1, &[("topic", "logs")]);
 }
 
 #[test]
@@ -125,10 +125,10 @@ fn slow_and_killed_replicas_make_every_view_incomplete_and_a_slow_own_address_do
         (status["replicas"].as_array()?.len() == 2).then_some(())
     });
     own.set(Condition::Stalled);
-    look(&here, "ownAddress", 1, &[]);
+    check_page(&here, "ownAddress", 1, &[]);
     let pid = there.process().pid().to_string();
     let config = config.display().to_string();
-    look(
+    check_page(
         &here,
         "replicas",
         2,

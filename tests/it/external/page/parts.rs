@@ -16,7 +16,7 @@ use super::{BROWSING, assert_all_passed, connect, send};
 const NOT_ENOUGH_REPLICAS: i16 = 19;
 const MESSAGE_TOO_LARGE: i16 = 10;
 
-/// A browser that keeps the page open. It and the test take turns.
+/// A browser that keeps the page open. The browser and the test take turns.
 struct Watcher(Running);
 
 impl Watcher {

@@ -147,7 +147,7 @@ fn a_declared_member_that_the_replica_has_not_listed_stores_an_older_records_dea
             main.name
         ))
         .start();
-    // Connect's admin client bypasses sizegate, so the first dead letter is the first sign of the topic.
+    // Connect's admin client bypasses sizegate, so sizegate learns of the topic only from the first dead letter.
     let direct = format!("admin.override.bootstrap.servers={}", kafka.bootstrap());
     let worker = start_sinks(&sizegate.bootstrap(), &[(&main.name, &dead, &[&direct])]);
     wait_for_dead_letters(kafka, &worker, &dead, 1);
@@ -270,8 +270,8 @@ fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
     arrived(2);
 }
 
-/// Follows the guide for one connector, and offloads another's topics without declaring the family. Both dead-letter topics keep
-/// their records for longer than the store keeps objects.
+/// Runs two connectors whose topics are offloaded. One is configured as in the guide, and the other has no declared family. Both
+/// dead-letter topics keep their records for longer than the store keeps objects.
 #[test]
 fn a_dead_letter_topic_of_thirty_days_receives_the_dead_letters_of_offloaded_values() {
     let kafka = Kafka::shared(VERSION);

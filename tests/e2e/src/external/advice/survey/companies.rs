@@ -15,7 +15,7 @@ const TEAMS: [&str; 4] = ["ml", "shop", "pay", "misc"];
 /// The largest value that the teams send after the survey.
 const MAX_VALUE_BYTES: usize = 900 << 10;
 const RAISED: &[(&str, &str)] = &[("max.message.bytes", "9000000")];
-/// The topics whose producers cannot skip a record, and which have none when they are surveyed.
+/// The topics that are empty during the survey, and whose producers cannot skip a refused record.
 const UNLIMITED: [&str; 4] = [
     "app-changelog",
     "ocp.dlq",
@@ -104,7 +104,7 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
             (&last["topics"][0], &last["limits"]["batch_bytes"]),
             (&"*".into(), &"inherit".into())
         );
-        // No outlier of a team sizes the default.
+        // A team's unusually large records must not raise the catch-all rule's limit.
         assert!(
             last["limits"]["record_bytes"]
                 .as_str()
@@ -142,7 +142,7 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
         surveys.push((enforced, suggested));
     }
 
-    // No survey has seen these topics, or any traffic of the idle ones.
+    // The survey has seen neither these topics nor any traffic on the idle ones.
     let mut later = idle;
     for team in TEAMS {
         let names = [

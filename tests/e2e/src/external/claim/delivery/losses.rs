@@ -18,9 +18,9 @@ use crate::external::claim::redeem::sha256;
 const CONSUMER_RUN_TIME: Duration = Duration::from_mins(3);
 /// librdkafka reports an error for the tenth response without a record, unless that has a control batch.
 const VALUES: usize = 24;
-/// The longest time for which a response waits for the store, and the age from which a loss is looked up again. Each has a
-/// second to spare.
+/// The longest time for which a response waits for the store, plus a second.
 const MAX_RESPONSE_WAIT: Duration = Duration::from_secs(6);
+/// The age at which sizegate looks for a lost value again, plus a second.
 const LOSS_AGE: Duration = Duration::from_secs(11);
 
 #[test]
@@ -123,7 +123,7 @@ fn a_value_that_is_restored_while_librdkafka_is_away_reaches_it_and_a_new_consum
     let key = store.keys().remove(0);
     store.delete(&key);
 
-    // The consumer's last response leaves while the lookup is still failing.
+    // sizegate sends the consumer's last response while reads from the store still fail.
     link.set(Condition::Down);
     let consumer = Program::python("originals.py")
         .arg("bootstrap", proxy.bootstrap())

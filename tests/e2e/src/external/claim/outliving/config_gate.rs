@@ -1,4 +1,4 @@
-//! Tests the `config` gate on a topic that outlives the objects, and on brokers whose default retention does.
+//! Tests the `config` gate where a topic's retention, or the brokers' default, exceeds that of the stored objects.
 
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::relay::{Configs, Relay};

@@ -95,7 +95,7 @@ fn a_main_topic_offloads_the_values_that_its_member_can_store_until_the_advice_i
     assert_mentions(&observed(&deployment, &main), "would offload");
     assert_eq!(objects(&deployment), [1, 0]);
 
-    // The member's limit, less the headroom of 64 KiB and a batch's header.
+    // The member's limit minus the headroom of 64 KiB and the batch header.
     let advice = format!(
         "above 334,403 bytes is not offloaded, because its dead letter would not fit {}",
         member.name

@@ -18,7 +18,7 @@ use crate::external::security::without_login;
 const REQUEST_TIMED_OUT: i16 = 7;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
-/// Starts a proxy behind a relay that treats DescribeConfigs in this way from the start.
+/// Starts a proxy behind a relay that applies `configs` to every DescribeConfigs response.
 fn behind_relay(deployment: &Deployment, configs: Configs) -> (Relay, Sizegate) {
     let relay = Relay::start(&deployment.kafka.bootstrap());
     relay.set_configs(configs);
@@ -89,7 +89,7 @@ fn unknown_settings_choose_the_reference_store_and_a_denial_warns_once() {
             |line: &&str| line.contains("DescribeConfigs") && line.contains("claim gc");
         assert_eq!(log.lines().filter(is_warning).count(), warnings, "{log}");
 
-        // The warning's advice is the permission.
+        // Follow the warning's advice, which is to grant the permission.
         relay.set_configs(Configs::Healthy);
         let permitted = Sizegate::builder(&relay.bootstrap()).yaml(&deployment.policy());
         assert!(is_acknowledged(&permitted.start(), &topic));

@@ -47,7 +47,7 @@ fn the_end_of_the_leader_epoch_protects_a_ticket_if_the_log_end_is_refused() {
     let mut kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().apart([2]));
     let follower = kafka.add_broker();
     let topic = kafka.create_topic("lagging", 1, 2, &[("min.insync.replicas", "2")]);
-    // The partition gets a later epoch than its first.
+    // Move the leader, so that the partition is no longer in its first leader epoch.
     for replicas in [[follower, 1], [1, follower]] {
         assign_replicas(&kafka.node(1), &topic.name, 0, &replicas);
     }
@@ -114,7 +114,7 @@ fn no_referenced_object_is_moved_while_leaders_change_and_connections_are_limite
         1,
     );
 
-    // Objects are aged between two sends, so that each run starts just after the latest tickets.
+    // Objects are aged between two sends, so that each run starts just after the latest tickets were written.
     let sending = RwLock::new(());
     let reports = std::thread::scope(|threads| {
         let collector = threads.spawn(|| {
@@ -150,7 +150,7 @@ fn no_referenced_object_is_moved_while_leaders_change_and_connections_are_limite
         collector.join().unwrap()
     });
 
-    // A run restores the objects that an earlier one has moved although they have a ticket.
+    // If a run moved a referenced object to the trash, a later run would restore it.
     let last = collect(&taps, &yaml);
     assert_eq!(last.code, 0, "{last:?}");
     for report in reports.iter().chain([&last]) {

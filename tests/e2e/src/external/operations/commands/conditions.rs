@@ -1,7 +1,7 @@
-//! Runs every command that contacts a cluster, a store or a proxy on known contents, and again under each condition.
+//! Runs every command that contacts a cluster, a store or a proxy, first with healthy peers and then under an adverse condition.
 //!
-//! If a peer is only slow, the result must be the healthy one. Otherwise, it must be that or name what was not read. No object may
-//! be deleted.
+//! A slow peer must not change the result. With a failing peer, a command must either give the same result or name what it could
+//! not read. No object may be deleted.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -23,7 +23,7 @@ use crate::external::claim::deployment::{folder_of, set_modified};
 /// A command line, with its exit code and a part of its output for the contents of [`filled`].
 type Row = (&'static str, i32, &'static str);
 
-/// The commands that change nothing on these contents.
+/// The commands that leave these contents unchanged.
 const READING: [Row; 21] = [
     ("check --cluster", 0, "0 errors"),
     ("suggest --from PROXY", 0, "orders"),
@@ -56,7 +56,7 @@ const READING: [Row; 21] = [
     ("align --apply", 0, "famil"),
 ];
 
-/// The commands that do, and therefore run last.
+/// The commands that change the contents, and therefore run last.
 const WRITING: [Row; 3] = [
     (
         "divert redrive logs --exceed-rule --apply --output json",
@@ -71,7 +71,7 @@ const WRITING: [Row; 3] = [
     ("probe --like orders", 0, "16,384"),
 ];
 
-/// The proxy itself, and the commands that contact nobody.
+/// The commands that are not tested here: the proxy itself, and those that contact no peer.
 const WITHOUT_ROW: [&str; 3] = ["run", "completions", "claim capacity"];
 /// The topics that have records in their second partition.
 const FILLED_TOPICS: [&str; 5] = ["orders", "logs", "logs.oversized", "scans", "archive"];
@@ -82,7 +82,7 @@ fn filled() -> Site {
     site.send_values(&site.diverting_topic("logs", 2), 2, 4, 20_000);
     site.send_values(&site.topic("scans", 2), 2, 24, 20_000);
     site.lose_and_restore(12);
-    // Both partitions share one object, and only the second refers to another.
+    // Both partitions refer to one object. Only the second also refers to another object.
     let value = |(partition, seed)| (partition, batch([Record::random(20_000, seed)]));
     site.send(
         &site.topic("archive", 2),
@@ -105,9 +105,9 @@ fn stable(output: &Output) -> (i32, String) {
     )
 }
 
-/// Runs every row before and after `impose`. `admission` matches the words that name what could not be read; it is `None` for a
-/// peer that is only slow.
-fn check(impose: impl FnOnce(&mut Site), admission: Option<&str>) {
+/// Runs every row before and after `impose` creates the condition. `incomplete` is a pattern for the words with which a command
+/// names what it could not read. It is `None` if the peer is only slow.
+fn check(impose: impl FnOnce(&mut Site), incomplete: Option<&str>) {
     let mut site = filled();
     let objects = |site: &Site| {
         (
@@ -116,10 +116,10 @@ fn check(impose: impl FnOnce(&mut Site), admission: Option<&str>) {
         )
     };
     let stored = objects(&site);
-    // Commands that wait for a failing peer run together. Those of a slow peer would compete for it.
-    let run = |site: &Site, rows: &[Row], together: usize| {
+    // With a failing peer, the commands run concurrently, because they mostly wait. A slow peer gets them one at a time.
+    let run = |site: &Site, rows: &[Row], concurrency: usize| {
         let groups = rows
-            .chunks(together)
+            .chunks(concurrency)
             .map(|rows| Vec::from_iter(rows.iter().map(|row| site.spawn(row.0))));
         Vec::from_iter(groups.flatten().map(Output::of))
     };
@@ -139,17 +139,17 @@ fn check(impose: impl FnOnce(&mut Site), admission: Option<&str>) {
         ));
     }
     impose(&mut site);
-    let admission = admission.map(|words| Regex::new(words).unwrap());
-    let together = if admission.is_some() {
+    let incomplete = incomplete.map(|words| Regex::new(words).unwrap());
+    let concurrency = if incomplete.is_some() {
         READING.len()
     } else {
         1
     };
     let outputs = [
-        run(&site, &READING, together),
-        run(&site, &WRITING, together),
+        run(&site, &READING, concurrency),
+        run(&site, &WRITING, concurrency),
     ];
-    let mut admitted = 0;
+    let mut changed_results = 0;
     for (at, (row, output)) in READING
         .iter()
         .chain(&WRITING)
@@ -160,9 +160,9 @@ fn check(impose: impl FnOnce(&mut Site), admission: Option<&str>) {
         if has_result(row, output) && before.is_none_or(|before| stable(before) == stable(output)) {
             continue;
         }
-        admitted += 1;
+        changed_results += 1;
         let text = Vec::from_iter(output.text.split_whitespace()).join(" ");
-        if !admission
+        if !incomplete
             .as_ref()
             .is_some_and(|words| words.is_match(&text))
         {
@@ -174,7 +174,7 @@ fn check(impose: impl FnOnce(&mut Site), admission: Option<&str>) {
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
-    assert_eq!(admitted > 0, admission.is_some());
+    assert_eq!(changed_results > 0, incomplete.is_some());
     assert_eq!(objects(&site), stored);
 }
 
@@ -296,7 +296,7 @@ fn with_a_broker_that_refuses_the_debugging_replica() {
 }
 
 #[test]
-fn with_narrow_lines() {
+fn with_slow_links() {
     let impose = |site: &mut Site| {
         site.broker_link.set(Condition::Throttled(200_000));
         site.store_link.set(Condition::Throttled(200_000));

@@ -1,4 +1,4 @@
-//! Tests the commands with inputs that take minutes under a quota or on a narrow line, with MinIO as the store.
+//! Tests the commands with inputs that take minutes under a quota or over a slow link, with MinIO as the store.
 
 use std::time::{Duration, SystemTime};
 
@@ -73,7 +73,7 @@ fn the_references_of_objects_are_collected_under_a_quota() {
 
 #[test]
 #[ignore = "make stress: a minute"]
-fn topics_are_scanned_over_a_narrow_line() {
+fn topics_are_scanned_over_a_slow_link() {
     let site = with_eight_topics(6);
     site.broker_link.set(Condition::Throttled(800_000));
     read(&site, "scan plain-*", 43_200_000, 0, "plain-7");
@@ -81,7 +81,7 @@ fn topics_are_scanned_over_a_narrow_line() {
 
 #[test]
 #[ignore = "make stress: four minutes"]
-fn many_small_topics_are_scanned_over_a_very_narrow_line() {
+fn many_small_topics_are_scanned_over_a_very_slow_link() {
     let site = Site::start(Server::Minio);
     for topic in 0..64 {
         site.send_values(&site.topic(&format!("plain-{topic}"), 1), 1, 3, 100_000);
@@ -92,7 +92,7 @@ fn many_small_topics_are_scanned_over_a_very_narrow_line() {
 
 #[test]
 #[ignore = "make stress: needs MinIO"]
-fn large_values_are_redriven_over_a_narrow_line_and_to_a_throttling_store() {
+fn large_values_are_redriven_over_a_slow_link_and_to_a_throttling_store() {
     for condition in [Condition::Throttled(2_000_000), Condition::RateLimited(20)] {
         let site = Site::start(Server::Minio);
         let scans = site.topic("scans", 1);

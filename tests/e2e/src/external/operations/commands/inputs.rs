@@ -1,4 +1,4 @@
-//! Tests the commands with the inputs on which their concurrency has limits: quotas, memory, descriptors and round trips.
+//! Tests the commands against the limits on their concurrency: quotas, memory, file descriptors and round trips.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -25,7 +25,7 @@ fn a_throttled_redrive_that_is_killed_and_repeated_stores_at_most_one_record_twi
     let site = Site::start(Server::S3sFs);
     let logs = site.diverting_topic("logs", 12);
     site.send_values(&logs, 12, 48, 200_000);
-    // The broker allows ten seconds of the quota at once, which is half of the records.
+    // The broker allows a burst of ten seconds' quota, which is half of the records.
     set_quota(
         &site.kafka.bootstrap(),
         "sizegate",
@@ -42,7 +42,7 @@ fn a_throttled_redrive_that_is_killed_and_repeated_stores_at_most_one_record_twi
     first.wait().unwrap();
     assert!(site.records_in(&logs, 12) < 48);
     site.run(REDRIVE).assert(0, "");
-    // The broker reads a throttled connection again within its quota's window.
+    // Wait for the quota's window, within which the broker resumes reading the throttled connection.
     std::thread::sleep(Duration::from_secs(11));
     let stored = site.records_in(&logs, 12);
     assert!((48..=49).contains(&stored), "{stored}");
@@ -113,7 +113,7 @@ fn records_that_arrive_with_a_throttle_time_are_downloaded_once() {
     assert!((2_000_000..2_400_000).contains(&bytes), "{bytes}");
 }
 
-/// Relays to a broker with a delay, and keeps in `trips` the longest chain of requests of which each followed a response.
+/// Relays to a broker with a delay, and stores the largest number of sequential round trips in `trips`.
 fn count_trips(broker: String, trips: Arc<AtomicUsize>) -> SocketAddr {
     tcp::listen(move |client| {
         let depth = AtomicUsize::new(0);

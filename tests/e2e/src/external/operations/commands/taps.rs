@@ -1,5 +1,5 @@
 //! Relays a command's connections to real brokers, counts them and their requests, and imitates
-//! what only other brokers do.
+//! the behaviour of other broker implementations and versions.
 //!
 //! Each command comes from an address of its own, so that the brokers' limits on connections apply
 //! neither to the test nor to the sum of several commands.
@@ -22,7 +22,7 @@ use sizegate_test_support::admin::wait_for_changes;
 use sizegate_test_support::tcp::{self, read_frame, write_frame};
 use sizegate_test_support::{Connection, Kafka};
 
-/// The last bytes of the commands' addresses.
+/// The last octets of the commands' source addresses.
 const HOSTS: RangeInclusive<u8> = 2..=101;
 
 /// A behaviour that the tests' brokers do not have.
@@ -40,7 +40,7 @@ pub enum Imitation {
     ClosedOnce(ApiKey),
 }
 
-/// The answer to OffsetForLeaderEpoch.
+/// The way in which OffsetForLeaderEpoch is answered.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum EpochEnds {
     Real,

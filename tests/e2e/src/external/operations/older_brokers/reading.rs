@@ -91,7 +91,7 @@ fn a_missing_last_offset_is_explained_and_affects_only_its_own_topic() {
 fn check_samples_16_mib_of_the_topics_that_probably_hold_no_tickets_and_counts_the_rest() {
     const BATCH_BYTES: usize = 500_000;
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
-    // One batch of each topic is more than the limit and the batches in flight together.
+    // Reading one batch from every topic would exceed the limit, even allowing for the batches in flight.
     let topics: Vec<Topic> = (0..48)
         .map(|n| kafka.create_topic(&format!("t{n}"), 1, 1, &[]))
         .collect();

@@ -222,7 +222,7 @@ pub fn rotate_key(reader: &mut Reader) {
             assert!(is_old_key_listed(reader));
 
             step.expect("Wait for `claim_check.retention`");
-            // That is longer than the fallback topics' 30 days and a segment of 7.
+            // That retention exceeds the fallback topics' 30 days of `retention.ms` plus 7 days of `segment.ms`.
             step.expect("the fallback topics' `retention.ms` plus `segment.ms` if that is longer");
             let days = RETENTION_DAYS + 1;
             expire_records(reader);

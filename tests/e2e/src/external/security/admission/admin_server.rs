@@ -95,7 +95,7 @@ fn a_local_request_needs_a_local_host_name_until_either_advised_key_admits_it() 
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
     const FOREIGN: &str = "rebound.example:9644";
     for is_public in [true, false] {
-        // A peer on this host does not admit the browser that shares its address.
+        // Listing a peer on this host must not admit a browser that has the same address.
         let file = ConfigFile::new("admin: {peers: ['127.0.0.1:1']}");
         let builder = file.builder(&guarded().bootstrap());
         let mut proxy = if is_public {

@@ -240,7 +240,7 @@ fn an_acl_for_the_network_of_all_hosts_is_left_to_the_broker() {
     let kafka = guarded();
     let open = shared_topic();
     let closed = shared_topic();
-    // Another user, so that a failure shuts out no other test's clients.
+    // Use a separate user, so that a failure does not lock out other tests' clients.
     for topic in [&open, &closed] {
         grant("everywhere", &format!("Write on `{}`", topic.name));
     }

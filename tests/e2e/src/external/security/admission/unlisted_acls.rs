@@ -22,12 +22,12 @@ const WARNING: &str = "the ACLs cannot be listed";
 const ALLOW: i8 = 3;
 
 /// A broker without logins whose authorizer can be made to throw.
-struct Unlisting {
+struct FlakyBroker {
     kafka: Kafka,
     file: PathBuf,
 }
 
-impl Unlisting {
+impl FlakyBroker {
     fn start() -> Self {
         let file = new_dir("unlisting").join("failures");
         let options = KafkaOptions::default()
@@ -108,7 +108,7 @@ fn listed(found: &Value) -> Vec<Value> {
 
 #[test]
 fn an_authorizer_that_cannot_list_delays_nobody_and_a_brief_failure_admits_no_denied_client() {
-    let broker = Unlisting::start();
+    let broker = FlakyBroker::start();
     let topic = broker.kafka.topic("unlisted", 1, &[]);
     acl::create(
         &broker.kafka.bootstrap(),
@@ -142,7 +142,7 @@ fn an_authorizer_that_cannot_list_delays_nobody_and_a_brief_failure_admits_no_de
         "{advice}"
     );
 
-    // The warning's advice stops the requests.
+    // Following the warning's advice stops the requests.
     drop(proxy);
     let ignoring = Sizegate::start(
         &broker.kafka,
@@ -206,7 +206,7 @@ fn an_unreachable_listener_of_the_control_plane_delays_only_the_first_clients() 
 
 #[test]
 fn check_lists_every_deny_acl_first_however_many_other_acls_there_are() {
-    let broker = Unlisting::start();
+    let broker = FlakyBroker::start();
     let create = |acls: Vec<_>| {
         let request = CreateAclsRequest::default().with_creations(acls);
         let response = Connection::open(broker.kafka.bootstrap()).ask(&request, 3);
