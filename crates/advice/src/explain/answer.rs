@@ -67,7 +67,7 @@ pub fn answer(question: &Question, facts: &ExplainInputs<'_>) -> Result<Answer, 
     answer_during(&[], question, facts)
 }
 
-/// Answers a question for a running proxy, and names those of its outages that concern the topic.
+/// Answers a question for a running proxy, and reports the outages that affect the topic.
 ///
 /// # Errors
 /// The question is invalid, or the codec is unknown.
@@ -192,7 +192,7 @@ pub fn answer_during(
         changes,
         notes,
     };
-    outage::name_all(&outages, &mut answer, predicted);
+    outage::report_all(&outages, &mut answer, predicted);
     Ok(answer)
 }
 

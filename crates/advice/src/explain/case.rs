@@ -22,7 +22,8 @@ pub(super) struct Case<'a> {
     pub rule: Option<&'a Rule>,
     pub policy: TopicPolicy,
     pub is_side_compacted: bool,
-    /// The destination of large values, if the rule offloads. For a record without room, `policy.offload` is removed.
+    /// The destination of large values, if the rule offloads. If the placement is limited and does not allow
+    /// this record, `policy.offload` is `None`.
     pub placement: Option<Placement>,
     /// The topic's own limit at the broker.
     pub own: Option<LearnedBatchLimit>,

@@ -103,8 +103,8 @@ pub(super) enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RuleKey {
     Limit(Gate),
-    /// The removal of a limit that a dead-letter topic shares, whatever the size is. A number of its
-    /// own would hold exactly, and so refuse dead letters once the main topic's limit is raised.
+    /// The removal of a limit that a dead-letter topic shares with its main topic, regardless of the record's size. A limit
+    /// of its own would get no headroom, and would refuse dead letters once the main topic's limit is raised.
     NoLimit(Gate),
     /// `offload.max_bytes`
     OffloadMaximum,

@@ -64,7 +64,7 @@ pub const NOT_RECOGNISED: &str =
 pub struct Diagnosis {
     /// A sentence or two on who refused the record. For an ambiguous message, it says how to tell the causes apart.
     pub verdict: String,
-    /// The change in the producer that keeps its other records, if the refusal has one.
+    /// The change to the producer that stops it from losing valid records too, if the refusal recommends one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub producer_remedy: Option<String>,
     /// The party; `None` if the message is ambiguous or reports no refusal.
@@ -79,7 +79,7 @@ pub struct Diagnosis {
     pub question: Question,
     /// The parts of a complete question that are unknown.
     pub missing: Vec<Missing>,
-    /// The user's fields that cannot be right.
+    /// The user's fields that contradict the message or the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mistakes: Vec<Mistake>,
     /// Whether `question` describes a record that [`answer`](super::answer) can check against all limits.
@@ -108,7 +108,7 @@ fn question_and_producer<S: Serializer>(
 pub struct Mistake {
     /// The field's name.
     pub field: &'static str,
-    /// A sentence on the contradiction.
+    /// A description of the contradiction.
     pub text: String,
 }
 

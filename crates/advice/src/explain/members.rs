@@ -122,7 +122,7 @@ pub(super) fn headroom_note(case: &Case<'_>, prediction: &Prediction) -> Option<
             && limit.gate.grows()
             && prediction.record.alone_at(limit.gate) > limit.value
     };
-    // A member that offloads has no fixed size for its dead letters.
+    // If the member offloads, its limits do not cap the size of its dead letters.
     if case.policy.offload.is_some() {
         return None;
     }

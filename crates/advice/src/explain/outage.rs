@@ -1,4 +1,4 @@
-//! Finds the failures of a running proxy that concern a question, and names them in the answer.
+//! Finds the failures of a running proxy that concern a question, and reports them in the answer.
 
 use sizegate_policy::facts::UnreadFact;
 use sizegate_policy::lifetime::Placement;
@@ -8,12 +8,12 @@ use super::Answer;
 use super::case::Case;
 use super::checks::{Check, CheckOutcome, Party, Prediction};
 
-/// A part of a running proxy that is failing. The proxy decides that, and supplies the words.
+/// A failing dependency of a running proxy. The proxy detects the failure and describes it.
 #[derive(Debug, Clone)]
 pub struct Outage {
-    /// The part.
+    /// The dependency.
     pub dependency: Dependency,
-    /// The part in words, such as `the side topic oversized`.
+    /// The dependency's name in a sentence, such as `the side topic oversized`.
     pub subject: String,
     /// The topic whose batches have failed, if any have.
     pub topic: Option<String>,
@@ -24,7 +24,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// Returns whether the topic's large records depend on the part.
+    /// Returns whether the topic's large records need the dependency, or its batches have failed because of it.
     fn concerns(&self, case: &Case<'_>) -> bool {
         let topic = &case.question.topic;
         let is_side_topic = |name: &str| case.policy.side_topic.as_deref() == Some(name);
@@ -37,7 +37,7 @@ impl Outage {
         is_used || self.topic.as_ref() == Some(topic)
     }
 
-    /// Returns whether the record would need the part once it reaches sizegate.
+    /// Returns whether the record would need the dependency once it reaches sizegate.
     pub(super) fn stops(&self, prediction: &Prediction) -> bool {
         let is_offloaded = prediction.offloaded.is_some();
         let is_diverted = prediction.has(CheckOutcome::Diverts);
@@ -48,8 +48,9 @@ impl Outage {
         }
     }
 
-    /// Withdraws a favourable verdict for a record that the outage stops, or adds to a refusal.
-    fn qualify(&self, answer: &mut Answer, stopped: &Prediction) {
+    /// Changes the verdict for a record that the outage stops to "may be refused". If the record is refused anyway, appends the
+    /// outage to the verdict.
+    fn amend_verdict(&self, answer: &mut Answer, stopped: &Prediction) {
         let Self {
             subject, report, ..
         } = self;
@@ -78,7 +79,7 @@ impl Outage {
     }
 }
 
-/// Returns the first outage of each part that concerns the topic.
+/// Returns the first outage of each dependency that concerns the topic.
 pub(super) fn concerning<'a>(case: &Case<'_>, outages: &'a [Outage]) -> Vec<&'a Outage> {
     let mut found = Vec::<&Outage>::new();
     for outage in outages.iter().filter(|it| it.concerns(case)) {
@@ -89,13 +90,17 @@ pub(super) fn concerning<'a>(case: &Case<'_>, outages: &'a [Outage]) -> Vec<&'a 
     found
 }
 
-/// Names each outage in the answer: in the verdict if it is the first that stops the record, and
+/// Reports each outage in the answer: in the verdict if it is the first that stops the record, and
 /// otherwise in a note.
-pub(super) fn name_all(outages: &[&Outage], answer: &mut Answer, prediction: Option<&Prediction>) {
-    let mut unqualified = prediction;
+pub(super) fn report_all(
+    outages: &[&Outage],
+    answer: &mut Answer,
+    prediction: Option<&Prediction>,
+) {
+    let mut not_yet_stopped = prediction;
     for outage in outages {
-        match unqualified.take_if(|it| outage.stops(it)) {
-            Some(stopped) => outage.qualify(answer, stopped),
+        match not_yet_stopped.take_if(|it| outage.stops(it)) {
+            Some(stopped) => outage.amend_verdict(answer, stopped),
             None => answer.notes.push(format!(
                 "This topic's large records are affected by a failure. {}",
                 outage.report

@@ -116,7 +116,7 @@ pub enum BadQuestion {
     /// The named field breaks the stated rule: for example, a batch has at least one record and a 61-byte header.
     #[error("{0} {1}")]
     Impossible(&'static str, &'static str),
-    /// The named field describes a record, and no part of that record has a size.
+    /// The named field describes a record, but the question gives no size for its value, key or headers.
     #[error("{0} requires a record size: add the size of a value, a key or headers")]
     NoRecord(&'static str),
     /// The limits of this client library are not known.
@@ -163,7 +163,7 @@ impl Question {
         self.known_profile().unwrap_or(&clients::JAVA)
     }
 
-    /// Returns the client that `client` names or, without one, that the software, the client id or the framework implies.
+    /// Returns the profile that `client` names. Without `client`, infers it from the software, the client id or the framework.
     pub(super) fn known_profile(&self) -> Option<&'static clients::Profile> {
         let label = match &self.client {
             Some(client) => clients::label_of(client),

@@ -32,7 +32,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
         }
         // These come last, so that a merged finding explains an open gap if there is one.
         for member in &family.members {
-            of_family.extend(open_gaps::find_without_older_records(
+            of_family.extend(open_gaps::find_too_small_for_older_records(
                 comparison, family, member,
             ));
         }

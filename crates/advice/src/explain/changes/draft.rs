@@ -480,11 +480,11 @@ impl Draft<'_> {
                 ..shared
             },
         );
-        // The limits of a rule for a dead-letter topic alone hold exactly, so the copy must not
-        // keep those that had room.
+        // A rule that matches only a dead-letter topic adds no headroom to its limits, so remove from the copy each limit
+        // that had headroom in the shared rule.
         for after in self.configured_limits() {
-            let with_room = before.iter().find(|it| it.gate == after.gate);
-            if let Some(limit) = with_room.filter(|it| it.value > after.value) {
+            let previous = before.iter().find(|it| it.gate == after.gate);
+            if let Some(limit) = previous.filter(|it| it.value > after.value) {
                 self.raise_rule(&name, RuleKey::NoLimit(limit.gate), limit.value);
             }
         }

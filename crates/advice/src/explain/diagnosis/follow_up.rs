@@ -10,7 +10,8 @@ impl Diagnosis {
         self.missing.contains(&Missing::ExactSize)
     }
 
-    /// Removes the changes to the brokers' limits. They follow from the message alone, and could lower a limit that is known.
+    /// Removes the changes to the brokers' limits. They are based only on the message, so they could be below a limit's
+    /// actual value.
     pub fn withdraw_changes(&mut self) {
         for cause in self
             .causes

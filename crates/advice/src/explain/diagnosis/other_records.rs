@@ -1,6 +1,6 @@
-//! Repeats a refusal's remedy for the valid records that its producer loses too.
+//! Repeats a refusal's advice on how to avoid losing valid records along with the oversized one.
 //!
-//! Raising a limit does not replace this remedy, because the next oversized record has the same
+//! Raising a limit does not replace this advice, because the next oversized record has the same
 //! effect.
 
 use sizegate_protocol::vocabulary::{Field, Note};
@@ -8,7 +8,7 @@ use sizegate_protocol::vocabulary::{Field, Note};
 use super::reader::Found;
 use crate::explain::Question;
 
-/// Returns the change in the producer that keeps its other records, if the refusal has one.
+/// Returns the change to the producer that stops it from losing valid records too, if the refusal recommends one.
 pub(super) fn remedy(found: &Found, question: &Question) -> Option<String> {
     if found.notes(Note::Unsplittable) {
         let limit_bytes = found.number(Field::LimitBytes)?;

@@ -60,7 +60,7 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
     question
 }
 
-/// Returns the client that the message shows, unless the user has given the software of another library.
+/// Returns the client that the message identifies. If the user's `software` belongs to another library, returns that library.
 fn sender(found: &Found, given: &Question) -> Option<&'static str> {
     let software = given.producer.software.as_deref();
     let Some(library) = software.and_then(|software| library_of("", Some(software))) else {
@@ -72,7 +72,7 @@ fn sender(found: &Found, given: &Question) -> Option<&'static str> {
     client.or(Some(library.label()))
 }
 
-/// Returns the fields of `given` that the message contradicts. `question` is the derived one.
+/// Returns the fields of `given` that the message contradicts. `question` is the result of [`derive()`].
 pub(super) fn contradictions(found: &Found, given: &Question, question: &Question) -> Vec<Mistake> {
     let names = [
         (
@@ -94,7 +94,7 @@ pub(super) fn contradictions(found: &Found, given: &Question, question: &Questio
             let (given, stated) = given
                 .zip(stated)
                 .filter(|(given, stated)| !given.is_empty() && !stated.is_empty())?;
-            // The message is read without its whitespace.
+            // Whitespace was removed from the message, so compare without spaces.
             let text =
                 format!("The message names the {what} {stated}, but this answer is for {given}.");
             (given.replace(' ', "") != stated).then_some(Mistake { field, text })
@@ -115,13 +115,13 @@ pub(super) fn contradictions(found: &Found, given: &Question, question: &Questio
         });
     names
         .chain(library)
-        .chain(other_size(found, given))
+        .chain(size_mismatch(found, given))
         .collect()
 }
 
-/// Returns the mistake of giving sizes that the message's only record cannot have. A small record
-/// also fails with its batch, so a message about several records contradicts no size.
-fn other_size(found: &Found, given: &Question) -> Option<Mistake> {
+/// Returns a mistake if the message is about one record and the given sizes do not match it. A message about several
+/// records contradicts no size, because a small record also fails with its batch.
+fn size_mismatch(found: &Found, given: &Question) -> Option<Mistake> {
     let is_of_one = found.number(Field::Records) == Some(1)
         || matches!(found.suspects, [Suspect::Producer | Suspect::Buffer]);
     let stated = derive(found, &given.without_sizes());
@@ -261,7 +261,7 @@ fn add_sizes(found: &Found, question: &mut Question) {
         (_, Some(gate)) => fit(size, &|record| record.size_at(gate)),
         (_, None) => fit(batch, &|record| record.uncompressed_bytes),
     };
-    // A bound on the whole batch can say less than the size at the gate.
+    // The size measured at the gate can imply a larger value than a lower bound on the whole batch does.
     let at_gate = gate.filter(|gate| matches!(gate, Gate::Record | Gate::Estimate | Gate::Value));
     let value = value.max(at_gate.and_then(|gate| fit(size, &|record| record.size_at(gate))));
     question.value_bytes = found.fact_bytes(Fact::Payload).or(value);

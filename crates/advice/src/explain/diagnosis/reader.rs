@@ -23,7 +23,7 @@ use sizegate_policy::refusal::{MAX_TEXT_BYTES, MEMORY_LIMIT};
 const MAX_MESSAGE_BYTES: usize = 2048;
 
 labelled! {
-    /// A named group of the table for which a refusal has no field. Those from `Observed` on are flags.
+    /// A named capture group in the table's patterns that is not a [`Field`] of a refusal. Those from `Observed` on are flags.
     #[allow(unreachable_pub, reason = "the macro declares it")]
     Fact {
         ClientId = "client_id", Software = "software", Payload = "payload", Encoded = "encoded", Compressed = "compressed",

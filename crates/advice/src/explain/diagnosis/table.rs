@@ -50,8 +50,8 @@ pub(super) enum Means {
     Error(&'static [Suspect], &'static [Library]),
     /// A fact that only the log line of a refusal has.
     Logged,
-    /// A fact in the first sentence of a refusal. It counts only if the fields are cut off, so a
-    /// reworded sentence changes no answer for a whole message.
+    /// A fact in the first sentence of a refusal. It is used only if the fields are cut off, so
+    /// rewording the sentence cannot change the diagnosis of a complete message.
     Sentence,
     /// The topic of a failed send, anywhere in the text.
     Context,

@@ -125,7 +125,8 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<TicketH
         return Vec::new();
     };
     let policy = &comparison.policy;
-    // Unknown settings choose the reference store too, but a replica that has read them may have issued tickets by age.
+    // Treat unknown settings as absent. They would select the reference store, but a replica that has read them may have
+    // issued tickets with lifetime by age.
     let known = |name: &str| match comparison.topic(name).map(|topic| &topic.settings) {
         Some(known @ SettingsLookup::Known(_)) => known.clone(),
         _ => SettingsLookup::Absent,

@@ -34,8 +34,9 @@ pub(super) fn find(
     found
 }
 
-/// Reports the gates at which a member has room for new records only, because it is not declared.
-pub(super) fn find_without_older_records(
+/// Reports the gates at which a member accepts the dead letters of new records, but not those of older, larger ones,
+/// because its family is not declared.
+pub(super) fn find_too_small_for_older_records(
     comparison: &Comparison<'_>,
     family: &Family,
     member: &Member,
