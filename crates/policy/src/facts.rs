@@ -35,7 +35,8 @@ impl TopicFacts {
         }
     }
 
-    /// Returns a mutable copy of the settings, for predicting the effect of a change. Settings that were not read start out empty.
+    /// Returns a mutable copy of the settings, to predict the effect of a change. Settings that were not read start
+    /// out empty.
     pub fn edit(&mut self) -> &mut TopicSettings {
         match self.settings {
             SettingsLookup::Known(ref mut it) | SettingsLookup::Denied(Some(ref mut it)) => {
