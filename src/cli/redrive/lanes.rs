@@ -3,7 +3,7 @@
 //! Invariants:
 //! * A partition has one write in flight, so a record is never stored before an earlier one whose write has failed.
 //! * Nothing is sent while a broker throttles. The broker would process the write later, possibly
-//! after the command has been killed and the next run has found the record missing.
+//!   after the command has been killed and the next run has found the record missing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
