@@ -133,7 +133,7 @@ impl Store {
 
     /// Adds a concurrency limit for a command, which adapts to the store's capacity. Every operation that has been started
     /// must be polled, because it may hold a permit.
-    pub fn with_window(mut self) -> Self {
+    pub fn with_concurrency_limit(mut self) -> Self {
         self.concurrency = Some(Arc::new(ConcurrencyLimit::new(CONCURRENCY_BOUNDS)));
         self
     }

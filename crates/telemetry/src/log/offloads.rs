@@ -92,8 +92,9 @@ impl OffloadLog {
             warn!(
                 target: "sizegate::offload",
                 topic,
-                "sizegate may not read the topic's retention, so values go to claim_check.reference_store and never expire by \
-                 age, as for any such topic: grant cluster.admin DescribeConfigs on the topics, or schedule `sizegate claim gc`"
+                "sizegate is not allowed to read the topic's retention, so the values of this and any other such topic go to \
+                 claim_check.reference_store and never expire by age: grant cluster.admin DescribeConfigs on the topics, or \
+                 schedule `sizegate claim gc`"
             );
         }
     }
