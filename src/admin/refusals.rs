@@ -16,9 +16,14 @@ impl RefusalsView {
     pub(super) fn new(refusals: &Refusals, query: &RefusalQuery) -> Self {
         let views =
             |entries: Vec<RefusalEntry>| Vec::from_iter(entries.into_iter().map(RefusalView::from));
-        let earlier = (*query == RefusalQuery::default()).then(|| refusals.evicted());
+        let has_filter = *query != RefusalQuery::default();
+        let earlier = if has_filter {
+            Vec::new()
+        } else {
+            refusals.evicted()
+        };
         Self {
-            earlier: views(earlier.unwrap_or_default()),
+            earlier: views(earlier),
             refusals: views(refusals.query(query)),
         }
     }

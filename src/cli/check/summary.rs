@@ -138,7 +138,7 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
             .and_then(|slots| {
                 let count = memory.max_consumers_with(slots)?;
                 Some(format!(
-                    "with brokers 0.25 ms or more away, widens up to {slots} of them, and then holds {count} in all"
+                    "if brokers are 0.25 ms or more away, widens up to {slots} of those sockets, and then holds {count} consumers"
                 ))
             }),
     );

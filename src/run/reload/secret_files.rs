@@ -31,7 +31,8 @@ impl SecretFiles {
                 return false;
             }
         };
-        if self.changing.take().is_some_and(|before| before == now) {
+        let before = self.changing.take();
+        if before.as_ref() == Some(&now) {
             self.loaded = now;
             return true;
         }

@@ -170,7 +170,7 @@ fn config_limit(case: &Case<'_>) -> Option<GateLimit> {
     })
 }
 
-/// Lists the gates for which `limits` sets a value and the topic's rule says `none`.
+/// Lists the gates whose value in `limits` the topic's rule overrides with `none`.
 fn lifted_limits(case: &Case<'_>) -> Vec<GateLimit> {
     let Some(rule) = case.rule else {
         return Vec::new();

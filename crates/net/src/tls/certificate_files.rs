@@ -1,4 +1,4 @@
-//! Finds when the certificates that a configuration names expire.
+//! Finds the expiry times of the configured certificates.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -10,7 +10,7 @@ use crate::violation::{BatchFacts, Violation};
 pub(crate) enum Cause {
     /// This record is too large on its own.
     Record(RecordSummary),
-    /// The batch has too many records, none of which is too large. Holds the largest.
+    /// The batch has too many records, none of which is too large. The value describes the largest.
     Batch(RecordSummary),
     /// Not all records were measured, and an unmeasured record cannot be assumed to be small.
     Unknown,

@@ -97,8 +97,9 @@ impl Upkeep {
             let started = clock::now();
             let listed = topics.refresh(&namespace, may_be_empty).await;
             if let Ok(listing) = listed
-                && std::mem::replace(&mut previous, listing) != listing
+                && listing != previous
             {
+                previous = listing;
                 log_listing(listing, store);
             }
             let failure = listed.err();
@@ -215,7 +216,7 @@ async fn check_fallback_topics(shared: Weak<Shared>) {
     }
 }
 
-/// Returns whether the configuration explains why there is a store, so that an empty one may simply be new.
+/// Returns whether an empty store is plausible: a rule or a trusted origin uses it, and may simply not have written to it yet.
 fn may_be_empty(policy: &Policy) -> bool {
     let rules = policy.claim_rules();
     policy.has_ticket_rule() || rules.is_some_and(|rules| !rules.trusted_origins().is_empty())
@@ -281,7 +282,7 @@ fn warn_if_missing(used: &UsedKey, rules: &ClaimRules, store: StoreKind, namespa
     );
 }
 
-/// Returns each redeemed topic whose fallback topic is needed and not in the cluster, with the name of the latter.
+/// Maps each redeemed topic whose fallback topic is needed but does not exist to that fallback topic's name.
 fn missing_fallback_topics(shared: &Shared) -> BTreeMap<String, String> {
     // Without a login only the topics that clients use are known, and the status already reports fallback topics as off.
     if shared.cluster.is_degraded() {

@@ -107,7 +107,7 @@ impl Cache {
         self.bytes
     }
 
-    /// Looks up a value and marks it as used. An expired value or record of a loss is removed.
+    /// Looks up a value and marks it as used. Removes the value, or the record of its loss, if that has expired.
     pub(super) fn find(&mut self, key: &ValueKey, now: Instant) -> Option<Arc<ReadState>> {
         if let Some(value) = self.cached.get(key) {
             if !value.is_expired(now) {

@@ -15,7 +15,7 @@ pub(super) const MAX_TOKEN_BYTES: usize = 64 << 10;
 const RENEW_AFTER: f64 = 0.8;
 /// The time before its expiry by which a long-lived token is renewed (`sasl.login.refresh.buffer.seconds`).
 const RENEWAL_BUFFER: Duration = Duration::from_mins(5);
-/// The shortest delay that the buffer may cause (`sasl.login.refresh.min.period.seconds`).
+/// The shortest renewal delay to which [`RENEWAL_BUFFER`] applies (`sasl.login.refresh.min.period.seconds`).
 const MIN_BUFFERED_DELAY: Duration = Duration::from_mins(1);
 /// The renewal interval of a token whose lifetime is unknown.
 const UNKNOWN_LIFETIME_DELAY: Duration = Duration::from_mins(5);

@@ -7,13 +7,14 @@ use crate::types::sizes::size_text;
 const MAX_WINDOW_BYTES: u64 = 130 * MIB;
 /// The memory of two decoder threads. It holds a window of 8 MiB, the largest that clients use by default.
 const MIN_DECODER_BYTES: u64 = 10 * MIB;
-/// The part of the program's memory that goes to ordinary requests, so that five of 1 MiB fit into a limit of 64 MiB.
+/// The memory that ordinary requests get from the program's own allowance, so that five of 1 MiB fit into a limit of 64 MiB.
 const MIN_ORDINARY_BYTES: u64 = 3 * MIB;
-/// The part of the program's memory that goes to sockets. It holds about 40 of a sidecar's backlogged connections.
+/// The memory that sockets get from the program's own allowance. It holds about 40 of a sidecar's backlogged connections.
 const SOCKET_BYTES: u64 = 20 * MIB;
 
-/// The total below which no connection is closed for its sockets. It leaves a quarter of the lowest advised limit to the program,
-/// as the pools do in a sidecar. A full budget with 50 slow consumers needs more than the pools of that limit.
+/// The memory use below which no connection is closed as `backlogged`. At the lowest advised limit, 64 MiB, the pools alone
+/// are too small for a full budget and 50 slow consumers. This value leaves a quarter of that limit to the program, as the
+/// pools do in a sidecar.
 const MIN_TOTAL_BYTES: u64 = 48 * MIB;
 
 /// The sizes of the memory pools. With a memory limit, their sum is within it.
@@ -25,10 +26,10 @@ pub struct MemoryPools {
     pub large_bytes: u64,
     /// The memory for bytes that wait for a slow peer, above which connections read in small steps.
     pub backlog_bytes: u64,
-    /// The memory for the sockets of blocked connections, above which they take from the large pool. `u64::MAX` if there
+    /// The memory for the sockets of blocked connections. Any excess is taken from the large pool. `u64::MAX` if there
     /// is no limit.
     pub socket_bytes: u64,
-    /// The part of `socket_bytes` that is also the memory of the decoders and of the claim check. It is 0 without a claim check.
+    /// The part of `socket_bytes` that the sockets share with the decoders and the claim check. It is 0 without a claim check.
     pub shared_socket_bytes: u64,
     /// The memory of the decoder threads. `u64::MAX` if there is no limit.
     pub decoder_bytes: u64,
@@ -63,10 +64,10 @@ impl MemoryPools {
         }
     }
 
-    /// Applies a memory limit that has this much for decoders, and leaves this much unused.
+    /// Applies a memory limit, of which `decoder_bytes` are for the decoders and `unused_bytes` belong to no pool.
     ///
-    /// With a claim check, responses wait for the large pool while their bytes are in sockets, and would crowd themselves out.
-    /// Sockets then share the memory of the decoders and of the claim check's pools, which equal the large pool in size.
+    /// With a claim check, a response waits for the large pool while its bytes are in a socket. If sockets were charged to that
+    /// pool, the response would block itself. Sockets therefore share the memory of the decoders and of the claim check's pools, which equal the large pool in size.
     pub(super) fn limited(
         self,
         decoder_bytes: u64,

@@ -1,8 +1,8 @@
-//! Shares out the memory by which buffered Fetch responses may exceed their basic size.
+//! Allocates the memory by which buffered Fetch responses may exceed their basic size.
 //!
-//! A busy consumer holds its prefetched response for seconds. Responses therefore grow only into one half of their memory,
-//! and the other half serves consumers at the basic size. Growth counts from the request on, because many requests can be in
-//! flight.
+//! A busy consumer holds its prefetched response for seconds. Growth may therefore use only half of the responses'
+//! memory, and the other half serves consumers at the basic size. Growth is charged when the request is sent, because many
+//! requests can be in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,7 +13,7 @@ use super::ledger::Party;
 /// The size that every response may have.
 const BASIC_BYTES: i32 = 1024 * 1024;
 
-/// The bytes by which one response may grow. Its reservation takes their place when it arrives.
+/// The bytes by which one response may grow. When the response arrives, its own reservation replaces this charge.
 #[derive(Debug)]
 pub(crate) struct Growth {
     budget: Arc<Budget>,
@@ -21,7 +21,7 @@ pub(crate) struct Growth {
 }
 
 impl Growth {
-    /// Lets a response grow towards `max_bytes`, as far as that needs no waiting.
+    /// Lets a response grow towards `max_bytes`, using only memory that is free now.
     pub(crate) fn take(budget: &Arc<Budget>, max_bytes: i32) -> Self {
         let wanted_bytes = usize::try_from(max_bytes.saturating_sub(BASIC_BYTES)).unwrap_or(0);
         let share = budget.half(Party::Responses);
