@@ -140,7 +140,7 @@ fn missed_deadline(
             return None;
         }
         if attempt.started_at > turn_started_at + turn_ms {
-            turns = turns - 1;
+            turns -= 1;
             turn_started_at = attempt.answered_at;
         }
         if turns == 0 {

@@ -370,7 +370,7 @@ impl<'a> Messages<'a> {
                     unanswered.find(|(_, plan)| (plan.topic, plan.partition) == (topic, partition));
                 if oldest.is_some_and(|(oldest, _)| oldest == id) {
                     let next = self.sequences.get_mut(&(topic, partition)).unwrap();
-                    next.epoch = next.epoch + 1;
+                    next.epoch += 1;
                     next.base = 0;
                 }
             }
