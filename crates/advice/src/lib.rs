@@ -1,9 +1,11 @@
-//! Advice for sizegate's users. Nothing here enforces a limit, so the proxy does not depend on this crate.
+//! Advice for sizegate's users. Nothing here enforces a limit, so the proxy does not depend on
+//! this crate.
 //!
 //! | Module | Job |
 //! |---|---|
 //! | [`findings`] | Compare the configuration with a cluster |
 //! | [`explain`] | Predict who refuses a record, and diagnose an error message |
+//! | [`review`] | Compare the policies that two configurations give a topic |
 //!
 //! The crate is pure, like `sizegate-policy`, whose rules it evaluates.
 
@@ -24,5 +26,6 @@
 
 pub mod explain;
 pub mod findings;
+pub mod review;
 #[cfg(test)]
 mod testing;

@@ -1,53 +1,45 @@
-//! `sizegate check --against`: shows a reviewer which topics a change of the configuration affects, and how.
+//! `sizegate check --against`: shows which topics a change of the configuration affects, and how.
 //!
-//! Invariant: if the new file refuses or diverts a record that the old one accepts, a stricter group has that change, or
-//! `not_compared` says what was left out.
+//! This module chooses the topics and the clients, and [`sizegate_advice::review`] compares them.
+//!
+//! Invariant: if the new file refuses or diverts a record that the old one accepts, a stricter
+//! group has that change, or `not_compared` says what was left out. The exception is the end of a
+//! family's `trust_tickets`, which is only listed in `settings`.
 
 mod automaton;
-mod effective;
 mod examples;
-mod implied;
+mod groups;
+mod text;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::Serialize;
-use serde_json::{Map, Value, json};
-use sizegate_advice::findings::Comparison;
-use sizegate_config::families::is_named_like_member;
-use sizegate_config::{Config, HIDDEN, TopicPattern, changed_entries, changed_settings};
+use sizegate_advice::review::{Identity, Key, Review};
+use sizegate_config::{
+    Config, FamiliesConfig, FamilyConfig, HIDDEN, TopicPattern, changed_entries, changed_settings,
+};
 use sizegate_policy::facts::{ClusterFacts, TopicFacts};
-use sizegate_policy::{Client, ClientRules};
-use sizegate_protocol::text::{counted, grouped, paragraph, printable};
 
-use self::effective::{Effective, RETENTION, Side};
-use self::examples::Identity;
+use self::groups::{Group, Groups};
 use super::families::named_topics;
 
+const MEMORY: &str = "the batches that are too large for the new memory settings";
+const COPIED_TICKETS: &str =
+    "tickets that producers copy, which the new claim_check settings may not verify";
 const SECRETS: &str = "secrets, which are not read from the earlier file";
 const OVERLAPS: &str =
     "overlaps of the rules' patterns, which are too many; --cluster compares the existing topics";
 const CLIENTS: &str = "rules with `clients`, whose patterns have too many combinations";
-const FAMILIES: &str = "families that only a pattern names, except for one example each; --cluster compares the existing ones";
-const MEMBER_LIMITS: &str = "the limits of family members at the broker, which are assumed to be at least Kafka's default; \
-                             --cluster reads them";
-/// The settings that can refuse a record outside of any rule.
-const OTHER_SETTINGS: [(&str, &str); 2] = [
-    (
-        "memory.",
-        "the batches that are too large for the new memory settings",
-    ),
-    (
-        "claim_check.",
-        "tickets that producers copy, which the new claim_check settings may not verify",
-    ),
-];
+const FAMILIES: &str = "families that only a pattern names, except for one example each; \
+                        --cluster compares the existing ones";
+const MEMBER_LIMITS: &str = "the limits of family members at the broker, which are assumed to be \
+                             at least Kafka's default; --cluster reads them";
 
 /// The differences between two configurations.
 #[derive(Debug, Serialize)]
 pub(super) struct Differences {
-    /// The stricter groups first, and then in the order of their first topics.
+    /// The groups: the stricter ones first, and then in the order of their topics.
     groups: Vec<Group>,
     settings: Vec<String>,
     /// The settings for the text, with only the changed entries of each list.
@@ -59,30 +51,6 @@ pub(super) struct Differences {
     is_offline: bool,
 }
 
-/// The topics that change in the same way.
-#[derive(Debug, Serialize)]
-struct Group {
-    topics: Vec<String>,
-    /// The old and the new value of each key that differs.
-    changes: Map<String, Value>,
-    is_stricter: bool,
-    /// The topic is invented, and stands for all that match the same patterns.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    is_example: bool,
-    /// The example is named like a retry or dead-letter topic.
-    #[serde(skip)]
-    is_like_member: bool,
-    /// The change is not stricter only if the members' unknown limits are large enough.
-    #[serde(skip)]
-    assumes_member_limits: bool,
-    /// An example of the clients that the change concerns, unless it concerns those without a rule of their own.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    client: Option<Identity>,
-}
-
-/// The groups by their strictness, changes and client.
-type Groups = BTreeMap<(bool, String, Option<Identity>), Group>;
-
 impl Differences {
     /// Compares the policies of a cluster's topics.
     pub(super) fn in_cluster(
@@ -91,14 +59,16 @@ impl Differences {
         facts: &ClusterFacts,
     ) -> Result<Self, String> {
         let mut differences = Self::without_groups(old, new);
-        let clients = differences.clients(old, new);
+        let clients = differences.choose_clients(old, new);
         let names = Vec::from_iter(facts.topics.iter().map(|topic| &*topic.name));
-        differences.set_groups(groups([old, new], facts, &names, &clients)?);
+        let review = Review::new(old, new, facts, &clients)?;
+        differences.set_groups(groups::of_topics(&review, &names));
         Ok(differences)
     }
 
-    /// Compares the policies of the names in either file, of the rules' globs as if they were names, of `*`, and of an example
-    /// for every other combination of matching patterns, both ordinary and named like a member.
+    /// Compares the policies of the names in either file, of the rules' globs as if they were
+    /// names, and of `*`. Every other combination of matching patterns gets two examples: an
+    /// ordinary name and a name like a member's.
     pub(super) fn offline(old: &Config, new: &Config) -> Result<Self, String> {
         let mut differences = Self {
             is_offline: true,
@@ -108,23 +78,19 @@ impl Differences {
             return Ok(differences);
         }
         let configs = [old, new];
-        let clients = differences.clients(old, new);
+        let clients = differences.choose_clients(old, new);
+        let compare = |existing: &BTreeSet<Arc<str>>, names: &[&str]| {
+            let facts = unknown_topics(existing);
+            Review::new(old, new, &facts, &clients).map(|review| groups::of_topics(&review, names))
+        };
         let named =
             BTreeSet::from_iter([named_topics(old), named_topics(new), vec!["*".into()]].concat());
-        let patterns = old
-            .rules
-            .iter()
-            .chain(&new.rules)
-            .flat_map(|rule| &rule.topics);
-        let in_rules = BTreeSet::from_iter(patterns.map(TopicPattern::text));
-        // The families' globs only help to resolve the families.
-        let mut names = Vec::from_iter(named.iter().map(|name| &**name));
-        names.retain(|name| *name == "*" || !name.contains(['*', '?']) || in_rules.contains(*name));
-        let mut found = groups(configs, &unknown_topics(&named), &names, &clients)?;
+        let names = without_family_globs(&named, configs);
+        let mut found = compare(&named, &names)?;
 
-        let examples = examples::topics(configs, &names);
-        // If those examples are too many, so are these.
-        let like_members = match examples {
+        let ordinary = examples::topics(configs, &names);
+        // If the ordinary examples are too many, so are those named like members.
+        let like_members = match ordinary {
             Some(_) => examples::like_members(configs, &names),
             None => None,
         };
@@ -132,12 +98,10 @@ impl Differences {
             differences.not_compared.push(OVERLAPS);
         }
         let mut existing = named.clone();
-        for (examples, is_like_member) in [(examples, false), (like_members, true)] {
+        for (examples, is_like_member) in [(ordinary, false), (like_members, true)] {
             let examples = Vec::from_iter(examples.iter().flatten().map(String::as_str));
             existing.extend(examples.iter().copied().map(Arc::from));
-            for (key, mut group) in
-                groups(configs, &unknown_topics(&existing), &examples, &clients)?
-            {
+            for (key, mut group) in compare(&existing, &examples)? {
                 group.topics.truncate(1);
                 found.entry(key).or_insert(Group {
                     is_example: true,
@@ -146,47 +110,49 @@ impl Differences {
                 });
             }
         }
-        let families = configs
-            .iter()
-            .flat_map(|config| &config.families.members)
-            .filter(|family| family.enforce);
-        let mut patterns =
-            families.flat_map(|it| it.retry.iter().chain(&it.dead_letter).chain([&it.main]));
-        differences
-            .not_compared
-            .extend(patterns.any(|it| !it.is_exact()).then_some(FAMILIES));
+        if enforces_by_pattern(&old.families) || enforces_by_pattern(&new.families) {
+            differences.not_compared.push(FAMILIES);
+        }
         differences.set_groups(found);
         Ok(differences)
     }
 
     fn without_groups(old: &Config, new: &Config) -> Self {
         let settings = changed_settings(old, new);
-        let has_secrets = [old, new]
-            .iter()
-            .any(|config| config.to_json().to_string().contains(HIDDEN));
-        let others = OTHER_SETTINGS.iter().filter(|(prefix, _)| {
-            let mut changed = settings
+        // These sections can refuse a record without any rule. The groups cover only the retention.
+        let retention = Key::Retention.to_string();
+        let has_changed = |section: &str| {
+            settings
                 .iter()
-                .filter(|setting| !setting.starts_with(RETENTION));
-            changed.any(|setting| setting.starts_with(prefix))
-        });
+                .any(|setting| setting.starts_with(section) && !setting.starts_with(&retention))
+        };
+        let has_secrets = |config: &Config| config.to_json().to_string().contains(HIDDEN);
+        let mut not_compared = Vec::new();
+        if has_changed("memory.") {
+            not_compared.push(MEMORY);
+        }
+        if has_changed("claim_check.") {
+            not_compared.push(COPIED_TICKETS);
+        }
+        if has_secrets(old) || has_secrets(new) {
+            not_compared.push(SECRETS);
+        }
         Self {
             groups: Vec::new(),
-            not_compared: others
-                .map(|(_, what)| *what)
-                .chain(has_secrets.then_some(SECRETS))
-                .collect(),
             settings,
             entries: changed_entries(old, new),
+            not_compared,
             is_offline: false,
         }
     }
 
-    fn clients(&mut self, old: &Config, new: &Config) -> Vec<Identity> {
-        let clients = examples::clients([old, new]);
-        self.not_compared
-            .extend(clients.is_none().then_some(CLIENTS));
-        clients.unwrap_or_default()
+    /// Returns the example clients. If they are too many, it returns none and records the omission.
+    fn choose_clients(&mut self, old: &Config, new: &Config) -> Vec<Identity> {
+        let Some(clients) = examples::clients([old, new]) else {
+            self.not_compared.push(CLIENTS);
+            return Vec::new();
+        };
+        clients
     }
 
     fn set_groups(&mut self, groups: Groups) {
@@ -198,76 +164,41 @@ impl Differences {
             self.not_compared.push(MEMBER_LIMITS);
         }
     }
+}
 
-    /// Describes the differences in a section of their own.
-    pub(super) fn text(&self) -> String {
-        let mut text = String::new();
-        for group in &self.groups {
-            let kind = if group.is_stricter {
-                "stricter"
-            } else {
-                "changed"
-            };
-            let (count, label) = if group.is_like_member {
-                ("retry and dead-letter topics".to_owned(), "  example: ")
-            } else if group.is_example {
-                (
-                    "other topics that the patterns match".to_owned(),
-                    "  example: ",
-                )
-            } else {
-                (counted(group.topics.len() as u64, "topic"), "  topics: ")
-            };
-            let _ = writeln!(text, "\n{kind}: {count}");
-            text += &paragraph(label, &group.topics.join(" "));
-            if let Some(Identity {
-                client_id,
-                principal,
-                software,
-            }) = &group.client
-            {
-                let parts = [
-                    ("client id", client_id),
-                    ("principal", principal),
-                    ("software", software),
-                ];
-                let parts = parts
-                    .iter()
-                    .filter_map(|(what, name)| Some(format!("{what} {:?}", name.as_ref()?)));
-                let _ = writeln!(
-                    text,
-                    "  for clients such as: {}",
-                    Vec::from_iter(parts).join(", ")
-                );
-            }
-            for (key, change) in &group.changes {
-                let [old, new] = ["old", "new"].map(|side| value_text(change.get(side)));
-                let _ = writeln!(text, "  {key}: {old} -> {new}");
-            }
-            if self.is_offline && group.changes.contains_key(RETENTION) {
-                text += "  This may end offloading, depending on each topic's retention. --cluster shows where it does.\n";
-            }
-        }
-        if self.settings.is_empty() {
-            text += if self.not_compared.is_empty() {
-                "\nNothing has changed.\n"
-            } else {
-                "\nNo compared setting has changed.\n"
-            };
-        } else {
-            if self.groups.is_empty() {
-                text += "\nThe policy of the compared topics stays the same.\n";
-            }
-            text += "\nchanged settings:\n";
-            text.extend(self.entries.iter().map(|setting| format!("  {setting}\n")));
-        }
-        text.extend(
-            self.not_compared
-                .iter()
-                .map(|what| paragraph("not compared: ", what)),
-        );
-        text.trim_start().to_owned()
-    }
+/// Leaves out the globs that no rule has, because those only help to resolve the families.
+fn without_family_globs<'a>(names: &'a BTreeSet<Arc<str>>, configs: [&Config; 2]) -> Vec<&'a str> {
+    let rules = configs.iter().flat_map(|config| &config.rules);
+    let in_rules = BTreeSet::from_iter(rules.flat_map(|rule| &rule.topics).map(TopicPattern::text));
+    names
+        .iter()
+        .map(|name| &**name)
+        .filter(|name| *name == "*" || !name.contains(['*', '?']) || in_rules.contains(*name))
+        .collect()
+}
+
+/// Returns whether an enforced family names a topic by a glob or a regular expression.
+fn enforces_by_pattern(families: &FamiliesConfig) -> bool {
+    let FamiliesConfig {
+        members,
+        // These two take effect through each topic's resolved limits.
+        detect: _,
+        headroom_bytes: _,
+    } = families;
+    members.iter().any(|family| {
+        let FamilyConfig {
+            main,
+            retry,
+            dead_letter,
+            enforce,
+            // This takes effect through the main topic's resolved limits.
+            writer_max_request_size: _,
+            // This is only listed in `settings`.
+            trusts_tickets: _,
+        } = family;
+        let mut patterns = retry.iter().chain(dead_letter).chain([main]);
+        *enforce && patterns.any(|pattern| !pattern.is_exact())
+    })
 }
 
 fn unknown_topics(names: &BTreeSet<Arc<str>>) -> ClusterFacts {
@@ -277,77 +208,5 @@ fn unknown_topics(names: &BTreeSet<Arc<str>>) -> ClusterFacts {
             .map(|name| TopicFacts::absent(Arc::clone(name), false))
             .collect(),
         ..ClusterFacts::default()
-    }
-}
-
-/// Groups the changes of these topics, for an unidentified client and for each example that a rule treats differently.
-fn groups(
-    configs: [&Config; 2],
-    facts: &ClusterFacts,
-    names: &[&str],
-    clients: &[Identity],
-) -> Result<Groups, String> {
-    let [old, new] = configs.map(|config| Comparison::new(config, facts).map(Side::new));
-    let sides = [old?, new?];
-    let mut distinct = vec![(None, [ClientRules::default(), ClientRules::default()])];
-    for identity in clients.iter().filter(|it| **it != Identity::default()) {
-        let client = Client {
-            client_id: identity.client_id.as_deref(),
-            principal: identity.principal.as_deref(),
-            software: identity.software.as_deref(),
-        };
-        let rules = sides
-            .each_ref()
-            .map(|side| side.comparison.policy.client_rules(client));
-        if distinct.iter().all(|(_, known)| *known != rules) {
-            distinct.push((Some(identity), rules));
-        }
-    }
-    let ([before, after], mut groups) = (&sides, Groups::new());
-    for name in names {
-        // A member can take its limits from its main topic's rule for some clients.
-        let has_client_rules = sides
-            .iter()
-            .map(|side| &side.comparison.policy)
-            .any(|policy| {
-                policy.rules_for_some_clients(name).next().is_some()
-                    || !policy.mains_of(name).is_empty()
-                    || is_named_like_member(name)
-            });
-        let mut seen = BTreeSet::new();
-        for (client, [old, new]) in
-            distinct
-                .iter()
-                .take(if has_client_rules { usize::MAX } else { 1 })
-        {
-            let old = Effective::of(before, name, old);
-            let new = Effective::of(after, name, new);
-            let changes = new.changes_from(&old);
-            let is_stricter = new.is_stricter_than(&old);
-            let text = json!(changes).to_string();
-            if !changes.is_empty() && seen.insert((is_stricter, text.clone())) {
-                let group = groups.entry((is_stricter, text, client.cloned()));
-                let group = group.or_insert(Group {
-                    topics: Vec::new(),
-                    changes,
-                    is_stricter,
-                    is_example: false,
-                    is_like_member: false,
-                    assumes_member_limits: !is_stricter && new.new_members(&old).next().is_some(),
-                    client: client.cloned(),
-                });
-                group.topics.push((*name).to_owned());
-            }
-        }
-    }
-    Ok(groups)
-}
-
-fn value_text(value: Option<&Value>) -> String {
-    match value {
-        Some(Value::String(text)) => printable(text.as_bytes()),
-        Some(Value::Number(number)) => number.as_u64().map_or_else(|| number.to_string(), grouped),
-        None | Some(Value::Null) => "none".to_owned(),
-        Some(other) => other.to_string().replace('"', ""),
     }
 }

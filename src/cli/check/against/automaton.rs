@@ -53,7 +53,8 @@ impl Automaton {
             for letter in letters.chars() {
                 let next = self.after(state, letter.encode_utf8(&mut [0; 4]))?;
                 word.push(letter);
-                if is_prefix && prefixes.contains(&*word) || visited.insert(next) {
+                let leads_to_listed = is_prefix && prefixes.contains(&*word);
+                if leads_to_listed || visited.insert(next) {
                     queue.push_back((next, word.clone()));
                 }
                 word.pop();

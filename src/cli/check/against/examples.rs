@@ -1,11 +1,11 @@
-//! Finds topic names and clients that stand for all others, because the rules treat every other one like one of them.
+//! Finds example topics and clients: one for each set that the rules treat alike.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use regex_automata::PatternID;
 use regex_automata::hybrid::LazyStateID;
-use serde::Serialize;
+use sizegate_advice::review::Identity;
 use sizegate_config::families::member_words;
 use sizegate_config::{Clients, Config, MAIN, NamePattern, TopicPattern};
 use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
@@ -13,23 +13,15 @@ use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 use super::automaton::Automaton;
 
 /// The words that Kafka does not accept as a topic's name.
-const NO_NAMES: [&str; 3] = ["", ".", ".."];
+const INVALID_NAMES: [&str; 3] = ["", ".", ".."];
 /// The most combinations of a client id, a principal and software that are compared.
 const MAX_CLIENTS: usize = 2_000;
-/// The characters of a topic's name. An example has the first one wherever any will do.
+/// The characters of a topic's name. Examples use the first one wherever any would match.
 const LETTERS: &str = "xabcdefghijklmnopqrstuvwyz0123456789.-_ABCDEFGHIJKLMNOPQRSTUVWXYZ";
-
-/// The identity of an example client.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct Identity {
-    pub client_id: Option<String>,
-    pub principal: Option<String>,
-    pub software: Option<String>,
-}
 
 /// Returns the regular expressions of the patterns that decide a topic's policy.
 fn topic_patterns(configs: [&Config; 2]) -> BTreeSet<String> {
-    // Offloading and diverting spare Kafka's topics and sizegate's own.
+    // Kafka's internal topics and sizegate's own are exempt from offloading and diverting.
     let mut patterns = vec![TopicPattern::Glob("__*".to_owned())];
     for config in configs {
         let rules = config.rules.iter();
@@ -51,10 +43,10 @@ fn topic_patterns(configs: [&Config; 2]) -> BTreeSet<String> {
     patterns.iter().map(|it| it.to_regex(None)).collect()
 }
 
-/// Returns a shortest name for each combination of matching patterns that a topic can have unless it is `listed`. Returns `None`
-/// if there are too many.
+/// Returns a shortest name for each combination of matching patterns that a topic outside of
+/// `listed` can have. Returns `None` if there are too many.
 pub(super) fn topics(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<String>> {
-    let excluded = HashSet::from_iter(listed.iter().copied().chain(NO_NAMES));
+    let excluded = HashSet::from_iter(listed.iter().copied().chain(INVALID_NAMES));
     let mut names = search(&topic_patterns(configs), LETTERS, &excluded)?;
     names.retain(|name| name.len() <= MAX_TOPIC_NAME_BYTES);
     let mut members = Vec::new();
@@ -77,15 +69,17 @@ pub(super) fn topics(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<Strin
     Some([names, members].concat())
 }
 
-/// Returns unlisted names like those of retry and dead-letter topics, whose limits depend on the
-/// patterns of three names: their own, their main topic's and the ordinary one. There is one with a
-/// conventional ending for each such combination, and one with a prefix for each main topic.
-/// Returns `None` if there are too many combinations.
+/// Returns unlisted names like those of retry and dead-letter topics, or `None` if there are too
+/// many.
+///
+/// Such a topic's limits depend on the patterns that match three names: its own, its main topic's,
+/// and its own with an ordinary ending. The result has a name with a conventional ending for each
+/// combination of those patterns, and a name with a prefix for each kind of main topic.
 pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<String>> {
     if !configs.iter().any(|config| config.families.detect) {
         return Some(Vec::new());
     }
-    let excluded = HashSet::from_iter(listed.iter().copied().chain(NO_NAMES));
+    let excluded = HashSet::from_iter(listed.iter().copied().chain(INVALID_NAMES));
     let mut automaton = Automaton::new(&topic_patterns(configs))?;
     let mut endings_by_state = HashMap::new();
     let mut mains = HashSet::new();
@@ -93,13 +87,14 @@ pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec
     let mut with_ending = Vec::new();
     let mut with_prefix = Vec::new();
     for (state, word) in automaton.words(LETTERS, &excluded)? {
-        if NO_NAMES.contains(&&*word) {
+        if INVALID_NAMES.contains(&&*word) {
             continue;
         }
         // A listed name can have a rule of its own.
         let own_name = excluded.get(&*word).copied();
         let main = (own_name, automaton.matches(state, "")?);
-        if mains.insert(main.clone()) {
+        let is_new_main = mains.insert(main.clone());
+        if is_new_main {
             with_prefix.push(format!("dlq.{word}"));
         }
         let groups = match endings_by_state.entry(state) {
@@ -108,9 +103,11 @@ pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec
         };
         for (matches, endings) in groups.iter() {
             let mut names = endings.iter().map(|ending| format!("{word}{ending}"));
-            if let Some(name) = names.find(|name| !excluded.contains(&**name))
-                && combinations.insert((main.clone(), matches.clone()))
-            {
+            let Some(name) = names.find(|name| !excluded.contains(&**name)) else {
+                continue;
+            };
+            let is_new = combinations.insert((main.clone(), matches.clone()));
+            if is_new {
                 with_ending.push(name);
             }
         }
@@ -120,11 +117,11 @@ pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec
     Some(names)
 }
 
-/// The conventional endings of members' names, by the patterns that match the resulting name and its
-/// ordinary name.
+/// The conventional endings of members' names, grouped by two sets of patterns: those that match
+/// the name with the ending, and those that match it with an ordinary ending.
 type Endings = Vec<([BTreeSet<PatternID>; 2], Vec<String>)>;
 
-/// Groups the endings that the word of this state can get, the most common first.
+/// Groups the endings that can follow the word of this state, the most common first.
 fn member_endings(automaton: &mut Automaton, state: LazyStateID) -> Option<Endings> {
     let mut groups = Endings::new();
     for separator in ['-', '.', '_'] {
@@ -141,7 +138,8 @@ fn member_endings(automaton: &mut Automaton, state: LazyStateID) -> Option<Endin
     Some(groups)
 }
 
-/// Returns a client for each combination of matching `clients` patterns, or `None` if there are too many.
+/// Returns a client for each combination of matching `clients` patterns, or `None` if there are too
+/// many.
 pub(super) fn clients(configs: [&Config; 2]) -> Option<Vec<Identity>> {
     let names = |of: fn(&Clients) -> &Vec<NamePattern>| {
         let rules = configs.iter().flat_map(|config| &config.rules);
@@ -184,7 +182,8 @@ pub(super) fn clients(configs: [&Config; 2]) -> Option<Vec<Identity>> {
             software: software.clone(),
         })
     });
-    Some(Vec::from_iter(all.take(MAX_CLIENTS + 1))).filter(|all| all.len() <= MAX_CLIENTS)
+    let all = Vec::from_iter(all.take(MAX_CLIENTS + 1));
+    (all.len() <= MAX_CLIENTS).then_some(all)
 }
 
 /// Returns a shortest word for each set of patterns that some word outside `excluded` matches.
@@ -198,7 +197,11 @@ fn search(
     let mut found = Vec::new();
     for (state, word) in automaton.words(letters, excluded)? {
         let matches = automaton.matches(state, "")?;
-        if !excluded.contains(&*word) && matched.insert(matches) {
+        if excluded.contains(&*word) {
+            continue;
+        }
+        let is_new = matched.insert(matches);
+        if is_new {
             found.push(word);
         }
     }
