@@ -1,7 +1,8 @@
 //! Embeds the commit and the rustc version in the binary.
 //!
-//! The commit is `unknown` without git or outside sizegate's own repository; `SIZEGATE_COMMIT` can supply it.
-//! Development builds skip the lookup, because every commit would otherwise recompile sizegate and all its tests.
+//! The commit is `unknown` without git or outside sizegate's own repository; `SIZEGATE_COMMIT` can
+//! supply it. Development builds skip the lookup, because every commit would otherwise recompile
+//! sizegate and all its tests.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,10 +1,11 @@
 //! Measures the cost of inspecting a batch: `cargo bench --bench inspect`.
 //!
 //! * `walk`: parsing uncompressed records of about 100 bytes each (goal: 80 million per second).
-//! * `decode`: an inspection that measures exact sizes, compared with only decompressing the same payload (goal: at most 1.2
-//!   times as long).
-//! * `ladder`: checking JSON batches of 16 and 64 KiB against two limits. The first is `uncompressed_bytes: 4MiB`. The second
-//!   is a record limit, which can only be checked by parsing the records.
+//! * `decode`: an inspection that measures exact sizes, compared with only decompressing the same
+//!   payload (goal: at most 1.2 times as long).
+//! * `ladder`: checking JSON batches of 16 and 64 KiB against two limits. The first is
+//!   `uncompressed_bytes: 4MiB`. The second is a record limit, which can only be checked by parsing
+//!   the records.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -74,7 +75,8 @@ fn walk(c: &mut Criterion) {
     group.finish();
 }
 
-/// Decompresses `payload` into a preallocated buffer with the codec's library alone. The zstd context is reused.
+/// Decompresses `payload` into a preallocated buffer with the codec's library alone. The zstd
+/// context is reused.
 fn bare(
     codec: Codec,
     payload: &[u8],

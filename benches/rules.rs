@@ -35,8 +35,8 @@ use sizegate_protocol::vocabulary::{Codec, LimitSource, Size};
 const RULES: usize = 10_000;
 const TOPICS: usize = 100_000;
 
-/// Builds a configuration with this many rules. Of every ten rules, seven list topic names, two use a glob and one uses a
-/// regular expression.
+/// Builds a configuration with this many rules. Of every ten rules, seven list topic names, two use
+/// a glob and one uses a regular expression.
 fn text(rules: usize, record_bytes: usize) -> String {
     let mut text = String::from("cluster: {bootstrap_servers: [kafka:9092]}\nrules:\n");
     for n in 0..rules {
@@ -127,7 +127,8 @@ fn rules(c: &mut Criterion) {
         "a reload with {RULES} rules and {TOPICS} topics: {took:?} (read {loaded:?}, compared {compared:?}, compiled \
          {compiled:?}, families {related:?})"
     );
-    // Only `cargo bench` passes this flag. `cargo test` runs each case once in the tests' build, whose times say nothing.
+    // Only `cargo bench` passes this flag. `cargo test` runs each case once in the tests' build,
+    // whose times say nothing.
     if std::env::args().any(|argument| argument == "--bench") {
         assert!(took < Duration::from_secs(1), "{took:?}");
     }

@@ -1,5 +1,5 @@
-//! Rewrites the broker addresses in responses. The tail of a Fetch or ShareFetch response must keep its length, and only the
-//! addresses may change in a Metadata response.
+//! Rewrites the broker addresses in responses. The tail of a Fetch or ShareFetch response must keep
+//! its length, and only the addresses may change in a Metadata response.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,5 @@
-//! Checks one decoder. The output size must stay within `CAP_BYTES` and within the upper bounds that were predicted from the
-//! payload. Reusing the decoder must give the same output.
+//! Checks one decoder. The output size must stay within `CAP_BYTES` and within the upper bounds
+//! that were predicted from the payload. Reusing the decoder must give the same output.
 
 use std::ops::ControlFlow;
 
@@ -48,7 +48,8 @@ pub fn decode(codec: Codec, payload: &[u8]) {
                 "{bytes} {bound:?}"
             );
         }
-        // If the scan's ceiling equals the decompressed size, any bound that it returns must be exactly that size.
+        // If the scan's ceiling equals the decompressed size, any bound that it returns must be
+        // exactly that size.
         if let Some(bound) = scanned_bound(codec, payload, bytes) {
             assert_eq!(bound.at_most, bytes);
         }

@@ -1,4 +1,5 @@
-//! Parses and reassembles a request that sets configs. The reassembled request must make the same changes as the original.
+//! Parses and reassembles a request that sets configs. The reassembled request must make the same
+//! changes as the original.
 //!
 //! The same input is also treated as a response, and merging a refusal into it must not panic.
 #![no_main]

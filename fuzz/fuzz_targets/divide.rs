@@ -1,5 +1,6 @@
-//! Evaluates a batch under a diverting rule, and plans its diversion as the proxy does. Every record must be either copied to
-//! the side topic or kept, without being changed or reordered. The batches of kept records must be within the rule's limits.
+//! Evaluates a batch under a diverting rule, and plans its diversion as the proxy does. Every
+//! record must be either copied to the side topic or kept, without being changed or reordered. The
+//! batches of kept records must be within the rule's limits.
 #![no_main]
 
 use std::cell::RefCell;
@@ -33,7 +34,8 @@ impl Rule {
             Some(sizes[usize::from(number >> shift & 3)]).filter(|bytes| *bytes > 0)
         };
         let uncompressed_bytes = choose(2, [0, 2_500, 10_000, 60_000]);
-        // The configuration is invalid unless the codec threshold is below the limit on uncompressed bytes.
+        // The configuration is invalid unless the codec threshold is below the limit on
+        // uncompressed bytes.
         let is_reachable = |bytes: &u64| uncompressed_bytes.is_none_or(|limit| *bytes < limit);
         Self {
             batch_bytes: choose(0, [0, 2_500, 8_000, 40_000]),
@@ -81,8 +83,8 @@ fn proxy() -> DryRun {
 
 const ADDED: (&str, &str) = ("origin", "orders");
 
-/// Checks that `part` contains the next records of `expected`, with offset deltas that start at zero. Also checks that the
-/// batch header matches those records.
+/// Checks that `part` contains the next records of `expected`, with offset deltas that start at
+/// zero. Also checks that the batch header matches those records.
 fn check_part(part: &Batch, original: Header, expected: &mut impl Iterator<Item = Record>) {
     for (offset_delta, record) in (0..).zip(&part.records) {
         assert_eq!(
@@ -112,7 +114,8 @@ fn with_added_header(record: &Record) -> Record {
     record
 }
 
-/// Checks the copies of the removed records, which gain one header and lose any headers named `trace`.
+/// Checks the copies of the removed records, which gain one header and lose any headers named
+/// `trace`.
 fn check_copies(open: &OpenBatch, original: &Batch, removed: &[u32]) {
     let (mut subset, mut expected) = (Subset::new(open), Vec::new());
     for (index, parts) in open
@@ -137,8 +140,8 @@ fn check_copies(open: &OpenBatch, original: &Batch, removed: &[u32]) {
     assert_eq!(expected.next(), None, "a copy was lost");
 }
 
-/// Replaces every record with a placeholder, and checks the result. The placeholders cycle through three forms: with the key
-/// and headers, with only the key, and with neither.
+/// Replaces every record with a placeholder, and checks the result. The placeholders cycle through
+/// three forms: with the key and headers, with only the key, and with neither.
 fn check_placeholders(open: &OpenBatch, original: &Batch) {
     let (mut subset, mut expected) = (Subset::new(open), Vec::new());
     for ((index, parts), record) in open.parts().zip(&original.records) {
@@ -196,8 +199,9 @@ fn check_plan(open: &OpenBatch, original: &Batch, number: u8) {
         None => return,
         Some(Ok(plan)) => plan,
         Some(Err(obstacle)) => {
-            // Planning may fail in only three cases: the batch may violate the codec rule, it has more than 4,096 records, or
-            // the broker would rewrite its records' offset or timestamp deltas.
+            // Planning may fail in only three cases: the batch may violate the codec rule, it has
+            // more than 4,096 records, or the broker would rewrite its records' offset or timestamp
+            // deltas.
             let is_regular = (0..)
                 .zip(&original.records)
                 .all(|(index, record)| (record.offset_delta, record.timestamp_delta) == (index, 0));
@@ -243,7 +247,8 @@ fn check_plan(open: &OpenBatch, original: &Batch, number: u8) {
 
 fuzz_target!(|input: (u8, u8, &[u8])| {
     let (removed_mask, rule, mut bytes) = (input.0, input.1, input.2.to_vec());
-    // A batch is diverted only if it has base offset 0, is not transactional and has no producer id.
+    // A batch is diverted only if it has base offset 0, is not transactional and has no producer
+    // id.
     if let Some(header) = bytes.get_mut(1..=HEADER_BYTES) {
         header[..8].fill(0);
         header[22] &= !0x10;

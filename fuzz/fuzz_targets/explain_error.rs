@@ -1,5 +1,6 @@
-//! Fuzzes the diagnosis of an error message that a user has pasted. The diagnosis must be consistent, and safe to print and to
-//! paste into a shell. Wrapping the message's lines must not change it.
+//! Fuzzes the diagnosis of an error message that a user has pasted. The diagnosis must be
+//! consistent, and safe to print and to paste into a shell. Wrapping the message's lines must not
+//! change it.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -25,7 +26,8 @@ fn check(found: &Diagnosis, given: &Question) {
     );
     assert!(given.topic.is_empty() || found.question.topic == given.topic);
     assert!(given.value_bytes.is_none() || found.question.value_bytes == given.value_bytes);
-    // The topic name is inserted into shell commands and a URL, so it must not contain special characters.
+    // The topic name is inserted into shell commands and a URL, so it must not contain special
+    // characters.
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     assert!(found.question.topic.chars().all(is_legal), "{found:?}");
     let output = found.text() + &found.next_step(false);

@@ -1,5 +1,5 @@
-//! Parses Fetch messages. Lowering a request's limits must preserve its partitions and offsets, and a response must yield the
-//! same batches however it is split into chunks.
+//! Parses Fetch messages. Lowering a request's limits must preserve its partitions and offsets, and
+//! a response must yield the same batches however it is split into chunks.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -22,7 +22,8 @@ impl ResponseVisitor for Fields {
     fn first(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) -> bool {
         self.lines
             .push(format!("{topic:?} {partition} {wire_bytes}"));
-        // The result decides whether the partition's remaining batches are read or skipped. Cover both cases.
+        // The result decides whether the partition's remaining batches are read or skipped. Cover
+        // both cases.
         partition % 2 == 0
     }
 

@@ -1,5 +1,6 @@
-//! Corrects the checksums of a legacy message set, and inspects it. The inspection must find any oversized message. With a
-//! limit on decoded bytes, it must either give the same verdict or report that it is unfinished.
+//! Corrects the checksums of a legacy message set, and inspects it. The inspection must find any
+//! oversized message. With a limit on decoded bytes, it must either give the same verdict or report
+//! that it is unfinished.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -36,7 +37,8 @@ fuzz_target!(|input: (u16, &[u8])| {
         InspectVerdict::Unfinished => panic!("{judged:?}"),
         InspectVerdict::BadCrc | InspectVerdict::Within | InspectVerdict::Undecodable(_) => {}
     }
-    // Skip a set in which a batch has an incomplete header, because the broker refuses such a set entirely.
+    // Skip a set in which a batch has an incomplete header, because the broker refuses such a set
+    // entirely.
     let is_whole = messages(&set)
         .flatten()
         .all(|message| message.magic < 2 || BatchHeader::read(message.bytes).is_ok());

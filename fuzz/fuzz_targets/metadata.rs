@@ -1,4 +1,5 @@
-//! Reads the topics of a streamed Metadata response. The entries must match a reference decoder's for any chunk size.
+//! Reads the topics of a streamed Metadata response. The entries must match a reference decoder's
+//! for any chunk size.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -105,8 +106,8 @@ fuzz_target!(|input: (u8, u16, u8, u8, &[u8])| {
     let bytes = [front, &vec![0; usize::from(filler_kib % 80) * 1024], back].concat();
     let whole = read(&bytes, version, usize::MAX);
     let pieces = read(&bytes, version, usize::from(step) + 1 + bytes.len() / 256);
-    // The reader buffers an item only if it spans chunks, and refuses to buffer more than 33 KiB. A larger item may therefore
-    // fail in chunks although it is accepted in one piece.
+    // The reader buffers an item only if it spans chunks, and refuses to buffer more than 33 KiB. A
+    // larger item may therefore fail in chunks although it is accepted in one piece.
     if bytes.len() > 33 * 1024 && pieces.1 == Err(MalformedReason::TooLong) {
         assert!(whole.0.starts_with(&pieces.0));
     } else {

@@ -1,4 +1,5 @@
-//! Parses a Produce response, encodes it and parses it again. Both parses must give the same result.
+//! Parses a Produce response, encodes it and parses it again. Both parses must give the same
+//! result.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

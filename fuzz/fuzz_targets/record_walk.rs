@@ -1,4 +1,5 @@
-//! Compares the two record parsers. The streaming one must report the same sizes as the strict one for any chunk size.
+//! Compares the two record parsers. The streaming one must report the same sizes as the strict one
+//! for any chunk size.
 #![no_main]
 
 use std::ops::ControlFlow;

@@ -1,4 +1,5 @@
-//! Splits a Produce request. For any chunk size, the parts must contain every partition once, in order and unchanged.
+//! Splits a Produce request. For any chunk size, the parts must contain every partition once, in
+//! order and unchanged.
 #![no_main]
 
 use bytes::BytesMut;
@@ -9,8 +10,8 @@ use sizegate_protocol::wire::FrameHead;
 use sizegate_protocol::wire::produce::{ProduceLayout, RequestStart, Splitter};
 
 const NEXT_REQUEST: &[u8] = b"next";
-/// A request below this size is too small to reach the splitter's limits on entries and tagged fields, so it must be accepted
-/// if it is valid.
+/// A request below this size is too small to reach the splitter's limits on entries and tagged
+/// fields, so it must be accepted if it is valid.
 const ALWAYS_SPLIT_BYTES: usize = 48 * 1024;
 
 /// Returns the bytes of the parts, and whether the whole request was accepted.
@@ -65,7 +66,8 @@ fuzz_target!(|input: (u16, u8, u16, u8, u8, &[u8])| {
         );
     }
 
-    // Check the parts even if splitting failed, because the parts that precede the error have already been sent to the broker.
+    // Check the parts even if splitting failed, because the parts that precede the error have
+    // already been sent to the broker.
     let (mut parts, mut partitions) = (Cursor(&output), Vec::new());
     while !parts.0.is_empty() {
         let bytes = parts.bytes(false, 4).unwrap();

@@ -1,4 +1,5 @@
-//! Compresses and decompresses with the codec libraries directly. A codec is given by its id in a batch's attributes.
+//! Compresses and decompresses with the codec libraries directly. A codec is given by its id in a
+//! batch's attributes.
 
 #![allow(
     clippy::disallowed_types,

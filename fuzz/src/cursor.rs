@@ -32,7 +32,8 @@ impl<'a> Cursor<'a> {
         (raw >> 1) as i64 ^ -((raw & 1) as i64)
     }
 
-    /// Reads a nullable length. It is a compact length if `flexible` is set, and otherwise an integer of `width_bytes` bytes.
+    /// Reads a nullable length. It is a compact length if `flexible` is set, and otherwise an
+    /// integer of `width_bytes` bytes.
     pub fn length(&mut self, flexible: bool, width_bytes: usize) -> Option<usize> {
         let length = if flexible {
             i64::from((self.unsigned() as i32).wrapping_sub(1))

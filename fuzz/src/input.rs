@@ -1,5 +1,5 @@
-//! Turns the fuzzer's bytes into valid batches. Random mutations alone would rarely produce a correct checksum and consistent
-//! lengths.
+//! Turns the fuzzer's bytes into valid batches. Random mutations alone would rarely produce a
+//! correct checksum and consistent lengths.
 
 use bytes::Bytes;
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
@@ -12,7 +12,8 @@ use crate::compression::compress;
 const MAX_DECODED_BYTES: u64 = 256 * 1024;
 /// The size at which record generation stops. It is enough for several blocks of each codec.
 const MAX_GENERATED_BYTES: usize = 160 * 1024;
-/// The maximum number of generated records. With this many, some offset deltas need a two-byte varint.
+/// The maximum number of generated records. With this many, some offset deltas need a two-byte
+/// varint.
 const MAX_GENERATED_RECORDS: i32 = 80;
 
 /// Corrects the length and the checksum of a batch.
@@ -23,16 +24,17 @@ pub fn seal(mut batch: Vec<u8>) -> Bytes {
     batch.into()
 }
 
-/// Opens a batch, and returns it with its reference decoding. If the first byte of `input` is 0, the rest is the batch
-/// itself. Otherwise, the rest is a batch header followed by data from which valid records are generated.
+/// Opens a batch, and returns it with its reference decoding. If the first byte of `input` is 0,
+/// the rest is the batch itself. Otherwise, the rest is a batch header followed by data from which
+/// valid records are generated.
 pub fn open_batch(input: &[u8]) -> Option<(OpenBatch, Batch)> {
     let (mode, bytes) = input.split_first()?;
     let (header, source) = bytes.split_at_checked(HEADER_BYTES)?;
     if *mode == 0 {
         let batch = seal(bytes.to_vec());
         let open = OpenBatch::open(&batch, MAX_DECODED_BYTES, &mut Decoders::new()).ok()?;
-        // Use the records that sizegate decompressed. Like Kafka, sizegate accepts some payloads that the codec libraries
-        // reject, so the reference decoder might fail on them.
+        // Use the records that sizegate decompressed. Like Kafka, sizegate accepts some payloads
+        // that the codec libraries reject, so the reference decoder might fail on them.
         let reference = Batch::with_records(&batch, open.records());
         return Some((open, reference));
     }
@@ -64,7 +66,8 @@ fn generate_record(source: &mut Unstructured<'_>, index: i32) -> Result<Vec<u8>>
     );
     generate_field(source, &mut body, 1)?;
     generate_field(source, &mut body, 255)?;
-    // 63 is the largest header count that fits into one byte, so adding a header to such a record lengthens the count field.
+    // 63 is the largest header count that fits into one byte, so adding a header to such a record
+    // lengthens the count field.
     let headers = *source.choose(&[0, 0, 0, 0, 1, 1, 2, 63])?;
     put_varint(&mut body, headers);
     for _ in 0..headers {
@@ -78,7 +81,8 @@ fn generate_record(source: &mut Unstructured<'_>, index: i32) -> Result<Vec<u8>>
     Ok(body)
 }
 
-/// Appends a field that is either null or a repeated pattern. The repetition lets a short input describe a large value.
+/// Appends a field that is either null or a repeated pattern. The repetition lets a short input
+/// describe a large value.
 fn generate_field(
     source: &mut Unstructured<'_>,
     out: &mut Vec<u8>,

@@ -1,5 +1,5 @@
-//! The handlers of `POST /api/v1/explain` and `POST /api/v1/diagnose`. A malformed request gets a 400 response that describes
-//! the problem.
+//! The handlers of `POST /api/v1/explain` and `POST /api/v1/diagnose`. A malformed request gets a
+//! 400 response that describes the problem.
 
 use std::sync::Arc;
 
@@ -104,10 +104,12 @@ impl IntoResponse for Unanswered {
     }
 }
 
-/// A body stays text until its request has a permit, because a `Value` can take many times as much memory.
+/// A body stays text until its request has a permit, because a `Value` can take many times as much
+/// memory.
 type Body = Result<Json<Box<RawValue>>, JsonRejection>;
 
-/// Reads a request's body. It is parsed as JSON first, so that the error for a field has no line and column.
+/// Reads a request's body. It is parsed as JSON first, so that the error for a field has no line
+/// and column.
 fn read<T: DeserializeOwned>(
     body: Body,
     too_large: impl FnOnce() -> Unanswered,

@@ -18,8 +18,8 @@ pub struct FamilyView {
     pub members: Vec<MemberView>,
     /// The configured members that do not exist.
     pub absent: Vec<String>,
-    /// The `max.request.size` of the producer that writes to the members, which applies to its own estimate of a
-    /// record's size. `None` means that it is known to be large enough.
+    /// The `max.request.size` of the producer that writes to the members, which applies to its own
+    /// estimate of a record's size. `None` means that it is known to be large enough.
     pub writer_max_request_size: Option<u64>,
 }
 
@@ -32,10 +32,11 @@ pub struct MemberView {
     pub kind: MemberKind,
     /// Whether the member is configured or was detected by its name.
     pub membership: Membership,
-    /// Whether the member's own limits accept everything that the main topic's own limits accept, plus headroom. `None`
-    /// means unknown.
+    /// Whether the member's own limits accept everything that the main topic's own limits accept,
+    /// plus headroom. `None` means unknown.
     pub aligned: Option<bool>,
-    /// The largest shortfall at any gate. `None` if it is unknown or the main topic is unlimited at that gate.
+    /// The largest shortfall at any gate. `None` if it is unknown or the main topic is unlimited at
+    /// that gate.
     pub gap_bytes: Option<u64>,
     /// The comparison at each gate.
     pub gates: Vec<GapView>,
@@ -58,8 +59,8 @@ pub struct GapView {
     pub headroom_bytes: u64,
     /// The shortfall of the member's limit, or 0 if there is none.
     pub gap_bytes: Option<u64>,
-    /// The change that closes the gap, or one that also makes room for older records. `None` if no change is
-    /// needed or known.
+    /// The change that closes the gap, or one that also makes room for older records. `None` if no
+    /// change is needed or known.
     pub fix: Option<FixView>,
 }
 

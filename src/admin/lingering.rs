@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
-/// Removes each unconfirmed row whose producer has a confirmed row for the same topic, on any replica.
+/// Removes each unconfirmed row whose producer has a confirmed row for the same topic, on any
+/// replica.
 pub(super) fn list_producers_once(body: &mut Value) {
     let confirmed = body.get("lingering").and_then(Value::as_array);
     let confirmed: HashSet<_> = confirmed.into_iter().flatten().map(key).collect();

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * Nothing is loaded from another origin.
-//! * The browser runs only these files ([`POLICY`]), so a topic, client or configuration name can never be executed.
+//! * The browser runs only these files ([`POLICY`]), so a topic, client or configuration name can
+//!   never be executed.
 //! * The files contain no data from peers.
 
 use axum::extract::Path;
@@ -13,8 +14,8 @@ use sizegate_proxy::Readiness;
 
 use crate::version::VERSION;
 
-/// The page's Content Security Policy. It allows only same-origin scripts, styles and images, none of them inline.
-/// Trusted Types prevent scripts from turning text into markup.
+/// The page's Content Security Policy. It allows only same-origin scripts, styles and images, none
+/// of them inline. Trusted Types prevent scripts from turning text into markup.
 pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
      require-trusted-types-for 'script'; trusted-types 'none'";

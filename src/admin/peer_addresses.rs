@@ -27,8 +27,8 @@ pub(super) struct Ends {
 pub(super) struct PeerAddresses(Mutex<HashMap<HostPort, Vec<SocketAddr>>>);
 
 impl PeerAddresses {
-    /// Returns whether a connection comes from another replica. A service mesh can deliver any pod's request from this
-    /// replica's own address, which the peers' name includes.
+    /// Returns whether a connection comes from another replica. A service mesh can deliver any
+    /// pod's request from this replica's own address, which the peers' name includes.
     pub(super) fn include(&self, ends: Ends) -> bool {
         let remote = ends.remote.ip().to_canonical();
         let local = ends.local.ip().to_canonical();

@@ -8,7 +8,8 @@ use sizegate_telemetry::{RefusalEntry, RefusalQuery, Refusals};
 #[derive(Debug, Serialize)]
 pub(super) struct RefusalsView {
     refusals: Vec<RefusalView>,
-    /// The latest refusal of each recent group that has none in `refusals`. Empty if the query has a filter.
+    /// The latest refusal of each recent group that has none in `refusals`. Empty if the query has
+    /// a filter.
     earlier: Vec<RefusalView>,
 }
 
@@ -34,7 +35,8 @@ impl RefusalsView {
 struct RefusalView {
     #[serde(flatten)]
     refusal: RefusalEntry,
-    /// The library or program that sent the batch, by the name that `explain` takes; `None` if it is unknown.
+    /// The library or program that sent the batch, by the name that `explain` takes; `None` if it
+    /// is unknown.
     client: Option<&'static str>,
 }
 

@@ -1,9 +1,10 @@
-//! Builds large responses within a memory bound, however many clients ask and however slowly they read.
+//! Builds large responses within a memory bound, however many clients ask and however slowly they
+//! read.
 //!
-//! One response is built at a time, off the thread that accepts clients. Its body is then charged to a budget until the
-//! last byte is sent or the connection closes. Invariant: memory holds at most the budget (or [`MIN_BODIES`] very large
-//! bodies) plus the one response being built. A client that disconnects does not release the build slot before the work
-//! ends.
+//! One response is built at a time, off the thread that accepts clients. Its body is then charged
+//! to a budget until the last byte is sent or the connection closes. Invariant: memory holds at
+//! most the budget (or [`MIN_BODIES`] very large bodies) plus the one response being built. A
+//! client that disconnects does not release the build slot before the work ends.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,9 +15,11 @@ use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The maximum size of the finished bodies that clients have not read yet, unless the memory limit is low.
+/// The maximum size of the finished bodies that clients have not read yet, unless the memory limit
+/// is low.
 const BUDGET_BYTES: u32 = 64 * 1024 * 1024;
-/// The number of bodies that always fit, so that one slow reader of a huge response does not block others.
+/// The number of bodies that always fit, so that one slow reader of a huge response does not block
+/// others.
 pub(super) const MIN_BODIES: u32 = 4;
 
 /// A builder of responses that limits concurrency and memory.
@@ -99,7 +102,8 @@ impl Renderer {
         body.into_response()
     }
 
-    /// Responds with `{name: rows}`. Skips `serde_json::Value`, which takes over ten times the memory of its text.
+    /// Responds with `{name: rows}`. Skips `serde_json::Value`, which takes over ten times the
+    /// memory of its text.
     pub(super) async fn list<T: Serialize>(
         &self,
         name: &'static str,
@@ -110,8 +114,8 @@ impl Renderer {
     }
 }
 
-/// Runs `work` like [`blocking`], but always on the same thread. The allocator keeps freed memory per thread, so each
-/// thread of a pool would retain the working memory of one response.
+/// Runs `work` like [`blocking`], but always on the same thread. The allocator keeps freed memory
+/// per thread, so each thread of a pool would retain the working memory of one response.
 async fn on_builder_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RenderError> {
@@ -128,7 +132,8 @@ async fn on_builder_thread<T: Send + 'static>(
         .map_err(RenderError::because)
 }
 
-/// Runs `work` off the current thread, which also accepts Kafka clients. The work continues if its caller is cancelled.
+/// Runs `work` off the current thread, which also accepts Kafka clients. The work continues if its
+/// caller is cancelled.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RenderError> {
@@ -166,7 +171,8 @@ mod tests {
             let renderer = renderer.clone();
             async move { renderer.body(|| Ok(vec![0; 11])).await.is_ok() }
         });
-        // Wait until the new body has taken the last 10 bytes of the budget and is waiting for one more.
+        // Wait until the new body has taken the last 10 bytes of the budget and is waiting for one
+        // more.
         while renderer.budget.available_permits() > 0 {
             tokio::task::yield_now().await;
         }

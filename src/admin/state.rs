@@ -27,7 +27,8 @@ pub trait ProxyView: Send + Sync {
     fn status(&self) -> StatusView;
     /// Answers `/api/v1/topics`, for one topic or for all.
     fn topics(&self, only: Option<&str>) -> Vec<TopicView>;
-    /// Returns whether a topic is a family member that only reports the size limits that it inherits.
+    /// Returns whether a topic is a family member that only reports the size limits that it
+    /// inherits.
     fn is_exempt(&self, topic: &str) -> bool;
     /// Answers `/api/v1/families`.
     fn families(&self) -> Vec<FamilyView>;

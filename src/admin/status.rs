@@ -31,7 +31,8 @@ pub struct StatusView {
     pub memory_budget_bytes: u64,
     /// The number of times that a connection has waited for memory since startup.
     pub memory_waits: u64,
-    /// Every degraded state in which the replica still serves clients, one sentence each. `/readyz` lists them too.
+    /// Every degraded state in which the replica still serves clients, one sentence each. `/readyz`
+    /// lists them too.
     pub notes: Vec<String>,
     /// The notes that no other field of the API describes.
     pub warnings: Vec<String>,
@@ -68,7 +69,8 @@ pub struct ReloadView {
     /// The time of the reload.
     #[serde(serialize_with = "as_rfc3339")]
     pub at: SystemTime,
-    /// The errors, one per line, if the reload failed and the last valid configuration remains active.
+    /// The errors, one per line, if the reload failed and the last valid configuration remains
+    /// active.
     pub error: Option<String>,
     /// The changed keys that take effect only after a restart.
     pub needs_restart: Vec<String>,

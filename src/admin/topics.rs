@@ -18,18 +18,21 @@ pub struct TopicView {
     pub action: Action,
     /// The effective limits.
     pub limits: Vec<LimitView>,
-    /// The topic configs that the rule allows requests to set, in the configuration file's notation. `None` allows any.
+    /// The topic configs that the rule allows requests to set, in the configuration file's
+    /// notation. `None` allows any.
     pub topic_config: Option<serde_json::Value>,
-    /// The codecs that the rule allows for large batches, in the configuration file's notation. `None` allows any.
+    /// The codecs that the rule allows for large batches, in the configuration file's notation.
+    /// `None` allows any.
     pub codecs: Option<serde_json::Value>,
-    /// The batch counts by verdict since startup. `None` if nothing was produced to the topic through this replica, or
-    /// if it has no metric label of its own.
+    /// The batch counts by verdict since startup. `None` if nothing was produced to the topic
+    /// through this replica, or if it has no metric label of its own.
     pub batches: Option<BatchCounts>,
     /// The most recently measured sizes. `None` in the same cases as `batches`.
     pub last: Option<LastSizes>,
     /// The largest sizes since startup. `None` in the same cases as `batches`.
     pub largest: Option<serde_json::Map<String, serde_json::Value>>,
-    /// The largest record since startup, even if it was refused, diverted or offloaded. `None` if none was measured.
+    /// The largest record since startup, even if it was refused, diverted or offloaded. `None` if
+    /// none was measured.
     pub largest_sent: Option<LargestSent>,
     /// The gates at which a size was near or above the limit since startup.
     pub gates: Vec<GateCounts>,
@@ -45,7 +48,8 @@ pub struct TopicView {
     pub counterparts: Counterparts,
 }
 
-/// The records that a topic gives to the object store or to other topics, and those that it receives from other topics.
+/// The records that a topic gives to the object store or to other topics, and those that it
+/// receives from other topics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Counterparts {
     /// The size above which the topic's rule offloads values.
@@ -54,7 +58,8 @@ pub struct Counterparts {
     /// The topic that receives the records whose values are lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fallback_topic: Option<String>,
-    /// The topics that receive the diverted records. Rules for different clients may name different ones.
+    /// The topics that receive the diverted records. Rules for different clients may name different
+    /// ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub side_topics: Vec<String>,
     /// The number of records that were diverted since startup, if there is a side topic.

@@ -19,7 +19,8 @@ pub(super) enum UrlError {
 
 /// Parses an `http` or `https` URL without credentials.
 pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
-    // The parser repairs `http:///metrics`, which an unset variable leaves, and the token would go to the host `metrics`.
+    // The parser repairs `http:///metrics`, which an unset variable leaves, and the token would go
+    // to the host `metrics`.
     let lacks_host = Cell::new(false);
     let note = |violation: SyntaxViolation| {
         lacks_host.set(lacks_host.get() || violation == SyntaxViolation::ExpectedDoubleSlash);

@@ -1,8 +1,9 @@
 //! Configures glibc's allocator to return the memory of large requests to the system.
 //!
-//! By default, glibc keeps freed memory, which can add as much as `memory.budget` again. It reads its settings from the
-//! environment only at startup, so the process re-executes itself. Allocators that need no tuning have a higher peak
-//! under `scripts/bench.sh bombs`: 359 MB with mimalloc 2 and 381 MB with jemalloc, compared with 329 MB.
+//! By default, glibc keeps freed memory, which can add as much as `memory.budget` again. It reads
+//! its settings from the environment only at startup, so the process re-executes itself. Allocators
+//! that need no tuning have a higher peak under `scripts/bench.sh bombs`: 359 MB with mimalloc 2
+//! and 381 MB with jemalloc, compared with 329 MB.
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -15,10 +16,11 @@ const MIB: u64 = 1024 * 1024;
 
 /// Returns the settings for a memory limit; see mallopt(3).
 ///
-/// Allocations above the mmap threshold get their own pages, which are released when freed. The trim threshold is the amount
-/// of free memory that stays at the top of a heap. With its default of 128 KiB, buffers that a worker is about to reuse go
-/// back to the system, and forwarding 64 KiB costs up to twice as much. Each arena has its own free memory, so their number
-/// must follow the limit instead of the number of cores.
+/// Allocations above the mmap threshold get their own pages, which are released when freed. The
+/// trim threshold is the amount of free memory that stays at the top of a heap. With its default of
+/// 128 KiB, buffers that a worker is about to reuse go back to the system, and forwarding 64 KiB
+/// costs up to twice as much. Each arena has its own free memory, so their number must follow the
+/// limit instead of the number of cores.
 fn settings(limit_bytes: Option<u64>) -> Vec<(&'static str, String)> {
     let mmap_bytes = limit_bytes.map_or(2 * MIB, |bytes| (bytes / 256).min(2 * MIB));
     let arenas = limit_bytes.map(|bytes| (bytes / (128 * MIB)).max(1));
@@ -32,8 +34,8 @@ fn settings(limit_bytes: Option<u64>) -> Vec<(&'static str, String)> {
         .collect()
 }
 
-/// Re-executes the process with the missing settings added to its environment. Returns if all are set, if the C library
-/// is not glibc, or if `exec` fails, which only costs memory.
+/// Re-executes the process with the missing settings added to its environment. Returns if all are
+/// set, if the C library is not glibc, or if `exec` fails, which only costs memory.
 pub(super) fn set_thresholds(config: &ConfigArgs) {
     // A pipe can be read only once.
     let is_repeatable = config.config.as_deref().is_none_or(Path::is_file);

@@ -1,4 +1,5 @@
-//! `sizegate divert …`: lists the records that `action: divert` moved to a side topic, and sends them back.
+//! `sizegate divert …`: lists the records that `action: divert` moved to a side topic, and sends
+//! them back.
 //!
 //! Invariant: only `redrive --apply` writes, and only to the topic that the operator names.
 
@@ -59,7 +60,8 @@ enum DivertCommand {
 pub(super) fn run(args: DivertArgs) -> ExitCode {
     match args.command {
         DivertCommand::List(args) => {
-            // Without these thresholds, the memory of freed Fetch responses stays resident in addition to the records.
+            // Without these thresholds, the memory of freed Fetch responses stays resident in
+            // addition to the records.
             super::allocator::set_thresholds(&args.common.config);
             list::run(&args)
         }

@@ -61,7 +61,8 @@ pub(super) fn describe_unread(fact: &UnreadFact) -> String {
     paragraph("incomplete: ", &fact.what) + &grant.unwrap_or_default()
 }
 
-/// Wraps sentences, and gives each command among them its own lines. A command extends to the end of its sentence.
+/// Wraps sentences, and gives each command among them its own lines. A command extends to the end
+/// of its sentence.
 fn instructions(label: &str, text: &str) -> String {
     let start = TOOLS.iter().filter_map(|tool| text.find(tool)).min();
     let (first, rest) = match start.and_then(|start| text.split_at_checked(start)) {

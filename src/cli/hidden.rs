@@ -1,8 +1,9 @@
 //! Finds the topics of the configuration that are hidden from the login.
 //!
-//! A broker lists only the topics that the login may describe. A request for a name tells the others from absent ones,
-//! because a hidden name is answered with `TOPIC_AUTHORIZATION_FAILED (29)`, whether or not it exists. A pattern
-//! therefore cannot reveal a hidden topic.
+//! A broker lists only the topics that the login may describe. A request for a name tells the
+//! others from absent ones, because a hidden name is answered with
+//! `TOPIC_AUTHORIZATION_FAILED (29)`, whether or not it exists. A pattern therefore cannot reveal a
+//! hidden topic.
 
 use std::collections::BTreeSet;
 
@@ -39,8 +40,8 @@ fn exact_names<'a>(patterns: impl Iterator<Item = &'a TopicPattern>) -> Vec<Stri
     Vec::from_iter(BTreeSet::from_iter(names))
 }
 
-/// Returns the hidden topics among those that the configuration names, and among the members and fallback topics that it
-/// derives from them.
+/// Returns the hidden topics among those that the configuration names, and among the members and
+/// fallback topics that it derives from them.
 pub(super) async fn find(
     comparison: &Comparison<'_>,
     cluster: &Cluster,
@@ -57,7 +58,8 @@ pub(super) async fn among(names: &[String], cluster: &Cluster) -> Result<Vec<Str
     hidden.map_err(|error| format!("the cluster could not be read: {error}"))
 }
 
-/// Returns the cluster as it would be if these topics existed, which shows the part that the configuration gives them.
+/// Returns the cluster as it would be if these topics existed, which shows the part that the
+/// configuration gives them.
 pub(super) fn assume_present(facts: &ClusterFacts, hidden: &[String]) -> ClusterFacts {
     let mut facts = facts.clone();
     let assumed = hidden.iter().map(|name| name.as_str().into());
@@ -68,7 +70,8 @@ pub(super) fn assume_present(facts: &ClusterFacts, hidden: &[String]) -> Cluster
     facts
 }
 
-/// Describes a hidden topic, with the command that grants Describe and the other operation that the caller needs.
+/// Describes a hidden topic, with the command that grants Describe and the other operation that the
+/// caller needs.
 pub(super) fn unread(topic: &str, operation: &str, commands: &Commands) -> UnreadFact {
     UnreadFact {
         what: format!("topic {topic} is hidden, so it was not checked and may not exist"),

@@ -1,6 +1,7 @@
 //! `sizegate man-pages DIRECTORY`: writes the man pages that `make dist` packages.
 //!
-//! The command is only for packaging, so it is not part of [`Cli`] and appears in neither the help nor the completions.
+//! The command is only for packaging, so it is not part of [`Cli`] and appears in neither the help
+//! nor the completions.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,7 +9,8 @@ use std::{env, fs, io};
 
 use super::{Cli, FAILED, FINE, USAGE, fail};
 
-/// Runs the command and returns its exit code, or returns `None` if the process was started with another command.
+/// Runs the command and returns its exit code, or returns `None` if the process was started with
+/// another command.
 pub(super) fn run_if_requested() -> Option<ExitCode> {
     let mut arguments = env::args_os().skip(1);
     if arguments.next()? != "man-pages" {

@@ -23,7 +23,8 @@ pub(super) trait ToJson {
     fn to_json(&self) -> Value;
 }
 
-/// A JSON object with a list of records. Each is converted only while it is printed, because its JSON takes ten times its memory.
+/// A JSON object with a list of records. Each is converted only while it is printed, because its
+/// JSON takes ten times its memory.
 #[derive(Serialize)]
 #[serde(bound = "R: ToJson")]
 pub(super) struct WithRecords<R> {

@@ -1,5 +1,5 @@
-//! Reports the progress of a long command on standard error: on a terminal by updating one line twice a second, and
-//! otherwise by printing a line every 30 s.
+//! Reports the progress of a long command on standard error: on a terminal by updating one line
+//! twice a second, and otherwise by printing a line every 30 s.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};

@@ -1,7 +1,9 @@
-//! The parts that `claim redrive` and `divert redrive` share with each other and with the commands that list their records.
+//! The parts that `claim redrive` and `divert redrive` share with each other and with the commands
+//! that list their records.
 //!
 //! Invariants:
-//! * The origin itself is the only record of what was redriven, so a run can be interrupted at any time.
+//! * The origin itself is the only record of what was redriven, so a run can be interrupted at any
+//!   time.
 //! * A record that may be a duplicate is sent only on request, and is never withheld silently.
 
 mod lanes;

@@ -1,5 +1,5 @@
-//! Reloads certificates on SIGHUP or when their files change. The content is compared, because cert-manager and kubelet
-//! swap symlinks. Open connections keep their certificates.
+//! Reloads certificates on SIGHUP or when their files change. The content is compared, because
+//! cert-manager and kubelet swap symlinks. Open connections keep their certificates.
 //!
 //! Invariant: the active key always matches its certificate. Unusable files change nothing.
 
@@ -16,15 +16,16 @@ type ContentDigest = [u8; 32];
 /// A watcher of the configured certificate files.
 pub(super) struct Certificates {
     seen: ContentDigest,
-    /// The content seen at the last poll. A certificate and its key are two files, so they are loaded only
-    /// after staying the same for one polling interval.
+    /// The content seen at the last poll. A certificate and its key are two files, so they are
+    /// loaded only after staying the same for one polling interval.
     last_polled: Option<ContentDigest>,
     /// The warnings about the files in `seen`, or the reason why they are unusable.
     loaded: Result<Vec<String>, String>,
 }
 
 impl Certificates {
-    /// Records the current content. Call this before the files are first loaded, so that no change is missed.
+    /// Records the current content. Call this before the files are first loaded, so that no change
+    /// is missed.
     pub(super) async fn before_loading(config: &Config) -> Self {
         Self {
             seen: content(config).await.unwrap_or_default(),
@@ -33,7 +34,8 @@ impl Certificates {
         }
     }
 
-    /// Loads changed files once they are stable, or immediately if `is_requested`. Returns whether it tried to.
+    /// Loads changed files once they are stable, or immediately if `is_requested`. Returns whether
+    /// it tried to.
     pub(super) async fn poll(
         &mut self,
         is_requested: bool,
@@ -82,8 +84,8 @@ impl Certificates {
     }
 }
 
-/// Loads the files, and returns the warnings about them. A volume can hang, so this must not run on the thread that accepts
-/// clients.
+/// Loads the files, and returns the warnings about them. A volume can hang, so this must not run on
+/// the thread that accepts clients.
 fn load(config: &Config, shared: &Shared) -> Result<Vec<String>, String> {
     let listener = shared.acceptor.reload(config.listener.tls.as_ref());
     let clients = shared.connector.reload(&config.cluster);

@@ -1,7 +1,8 @@
-//! Raises the limit on open files, and divides it so that clients cannot take the descriptors of the admin server.
+//! Raises the limit on open files, and divides it so that clients cannot take the descriptors of
+//! the admin server.
 
-/// The descriptors reserved for the admin server (64 connections), the control plane, the object store, reloads and the
-/// runtimes.
+/// The descriptors reserved for the admin server (64 connections), the control plane, the object
+/// store, reloads and the runtimes.
 const RESERVED: usize = 192;
 /// Each worker's runtime has an epoll instance, a copy of it, a waker and a signal pipe.
 const PER_WORKER: usize = 4;
@@ -9,7 +10,8 @@ const PER_WORKER: usize = 4;
 const PER_CONNECTION: usize = 2;
 /// The two ends of a pipe.
 const PER_PIPE: usize = 2;
-/// Pipes get one in this many of the descriptors that are not reserved. Without a pipe, bytes are copied.
+/// Pipes get one in this many of the descriptors that are not reserved. Without a pipe, bytes are
+/// copied.
 const PIPE_SHARE: usize = 8;
 
 /// The number of connections and pipes that fit within a limit.
@@ -33,8 +35,9 @@ impl Allowance {
     }
 }
 
-/// Returns how many of `max_connections` fit within `limit`, and limits pipes to their share. A shortfall is a warning
-/// only if `max_connections` was configured, because the default exceeds the limit of many machines.
+/// Returns how many of `max_connections` fit within `limit`, and limits pipes to their share. A
+/// shortfall is a warning only if `max_connections` was configured, because the default exceeds the
+/// limit of many machines.
 pub(super) fn fit_connections(
     limit: Option<usize>,
     max_connections: usize,
@@ -66,7 +69,8 @@ pub(super) fn fit_connections(
     allowance.connections.min(max_connections)
 }
 
-/// Raises the soft limit on open files to the hard limit. Returns the resulting limit, or `None` if it is unlimited.
+/// Raises the soft limit on open files to the hard limit. Returns the resulting limit, or `None` if
+/// it is unlimited.
 pub(crate) fn raise_limit() -> Option<usize> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -93,7 +97,8 @@ pub(crate) fn raise_limit() -> Option<usize> {
 
 /// Returns the highest soft limit that can be requested. `None` means unlimited.
 fn highest_soft_limit(soft: Option<u64>, hard: Option<u64>) -> Option<u64> {
-    /// `OPEN_MAX` in `<sys/syslimits.h>`. macOS usually has no hard limit, but may reject a soft limit above this value.
+    /// `OPEN_MAX` in `<sys/syslimits.h>`. macOS usually has no hard limit, but may reject a soft
+    /// limit above this value.
     const MACOS_OPEN_MAX: u64 = 10_240;
 
     if cfg!(target_os = "macos") {

@@ -1,4 +1,5 @@
-//! Describes each failure and its next step, so that `/api/v1/status` and `explain` use the same text.
+//! Describes each failure and its next step, so that `/api/v1/status` and `explain` use the same
+//! text.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Reports the service's state to systemd (`Type=notify`) by sending datagrams to `NOTIFY_SOCKET`, as sd_notify(3)
-//! describes. The crate `sd-notify` blocks while the receiver's queue is full, and cannot send to an abstract name.
+//! Reports the service's state to systemd (`Type=notify`) by sending datagrams to `NOTIFY_SOCKET`,
+//! as sd_notify(3) describes. The crate `sd-notify` blocks while the receiver's queue is full, and
+//! cannot send to an abstract name.
 //!
 //! Invariant: sending never blocks, and a missing receiver is not an error.
 
@@ -30,8 +31,8 @@ impl Notify {
         }
     }
 
-    /// Reports that clients are accepted. This does not depend on a reachable broker, because the proxy waits for Kafka
-    /// itself.
+    /// Reports that clients are accepted. This does not depend on a reachable broker, because the
+    /// proxy waits for Kafka itself.
     pub(super) fn ready(&self, status: &str) {
         self.send(&format!("READY=1\nSTATUS={}", one_line(status)));
     }

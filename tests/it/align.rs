@@ -1,4 +1,5 @@
-//! Tests that the cluster survey behind `sizegate align` copes with topics that are deleted while it runs.
+//! Tests that the cluster survey behind `sizegate align` copes with topics that are deleted while
+//! it runs.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_cluster::TopicSelection;

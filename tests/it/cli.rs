@@ -1,4 +1,5 @@
-//! Tests the command-line definition: its consistency, the examples in its help, and shell completions.
+//! Tests the command-line definition: its consistency, the examples in its help, and shell
+//! completions.
 
 use std::process::Command;
 
@@ -92,8 +93,8 @@ fn the_bash_completion_completes() {
     assert_eq!(out(&output).trim(), "--drain-timeout", "{}", err(&output));
 }
 
-/// Clap wraps help text to the terminal's width, so a hard line break inside a paragraph would leave a few
-/// words on their own line.
+/// Clap wraps help text to the terminal's width, so a hard line break inside a paragraph would
+/// leave a few words on their own line.
 #[test]
 fn help_paragraphs_have_no_hard_line_breaks_and_lists_fit_80_columns() {
     fn visit(command: &clap::Command) {

@@ -5,7 +5,8 @@ use sizegate_config::{Config, ENV_PREFIX, Overrides};
 use sizegate_net::Connector;
 use tokio::runtime::{Builder, Runtime};
 
-/// Returns a control plane that queries the cluster only on demand. `more` holds additional config overrides.
+/// Returns a control plane that queries the cluster only on demand. `more` holds additional config
+/// overrides.
 pub fn unpolled(bootstrap: &str, more: &[(&str, &str)]) -> Cluster {
     let config = configured(bootstrap, more);
     let connector = Connector::new(&config.cluster).unwrap();

@@ -41,8 +41,8 @@ impl Document {
         }
     }
 
-    /// Returns the content of each fenced code block in this language. A block inside a list item is returned
-    /// without its indentation.
+    /// Returns the content of each fenced code block in this language. A block inside a list item
+    /// is returned without its indentation.
     pub fn blocks(&self, language: &str) -> Vec<String> {
         let mut blocks = Vec::new();
         let mut lines = self.text.lines();
@@ -73,8 +73,8 @@ impl Document {
         spans
     }
 
-    /// Returns the command lines in shell blocks and inline code spans. Comments and leading `SIZEGATE_*`
-    /// assignments are removed.
+    /// Returns the command lines in shell blocks and inline code spans. Comments and leading
+    /// `SIZEGATE_*` assignments are removed.
     fn command_lines(&self) -> Vec<String> {
         let blocks = self.blocks("sh").join("\n");
         let spans = self.spans();
@@ -222,8 +222,8 @@ fn ready_admin() -> SocketAddr {
     *ADDRESS
 }
 
-/// Asserts that `sizegate check` and `check --ready` accept a configuration. Paths in `/run/secrets` are
-/// replaced with temporary files.
+/// Asserts that `sizegate check` and `check --ready` accept a configuration. Paths in
+/// `/run/secrets` are replaced with temporary files.
 fn assert_accepted(name: &str, config: &str) {
     let folder = tempfile::tempdir().unwrap();
     let certs = Certs::generate(folder.path());
@@ -236,7 +236,8 @@ fn assert_accepted(name: &str, config: &str) {
             "client.crt" => certs.cert("client"),
             "client.key" => certs.key("client"),
             other => {
-                // The content differs for each name, is long enough for a signing key, and is valid Base64.
+                // The content differs for each name, is long enough for a signing key, and is valid
+                // Base64.
                 let digits: String = other.chars().filter(char::is_ascii_alphanumeric).collect();
                 let path = folder.path().join(other);
                 std::fs::write(&path, format!("{digits:A<64}")).unwrap();
@@ -268,8 +269,8 @@ fn has_section(config: &str, key: &str) -> bool {
     config.lines().any(|line| line.starts_with(&start))
 }
 
-/// A YAML block may show only part of a configuration, so the test prepends a minimal version of any required
-/// section that is missing.
+/// A YAML block may show only part of a configuration, so the test prepends a minimal version of
+/// any required section that is missing.
 #[test]
 fn every_documented_configuration_is_valid() {
     let mut count = 0;
@@ -398,7 +399,8 @@ fn every_relative_link_points_to_an_existing_file_and_heading() {
     assert!(count > 30, "{count}");
 }
 
-/// `make dist` also detects a link to a file that is not packaged, but only after compiling the release. This test fails sooner.
+/// `make dist` also detects a link to a file that is not packaged, but only after compiling the
+/// release. This test fails sooner.
 #[test]
 fn every_linked_file_is_in_the_release_packages() {
     let root = programs::repo().canonicalize().unwrap();
@@ -455,8 +457,8 @@ fn shown_output_may_differ_only_by_an_ellipsis_and_white_space() {
 #[test]
 fn the_readmes_ratios_follow_from_the_benchmarks_table() {
     let benchmarks = document("benches/README.md").text;
-    // The table of throughput is the first with these cases, and has five routes for each direction: direct, two HAProxies
-    // and two sizegates.
+    // The table of throughput is the first with these cases, and has five routes for each
+    // direction: direct, two HAProxies and two sizegates.
     let rows = benchmarks
         .lines()
         .filter(|line| line.contains(" | none | plaintext | "));

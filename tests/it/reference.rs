@@ -1,4 +1,5 @@
-//! Generates the reference pages and the JSON Schemas from the code, and fails when the committed files are stale.
+//! Generates the reference pages and the JSON Schemas from the code, and fails when the committed
+//! files are stale.
 //!
 //! `make update-reference` rewrites them.
 

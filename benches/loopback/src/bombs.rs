@@ -1,5 +1,6 @@
-//! Measures the effect of many connections that send abusive requests ("bombs"). The results are the proxy's peak resident
-//! memory, and the latency of a well-behaved client before and during the bombs.
+//! Measures the effect of many connections that send abusive requests ("bombs"). The results are
+//! the proxy's peak resident memory, and the latency of a well-behaved client before and during the
+//! bombs.
 
 use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};

@@ -19,7 +19,8 @@ pub const SIZES: [(&str, usize); 5] = [
 /// The numbers of partitions per request. Each partition gets a batch of 1 KiB.
 const PARTITIONS: [i32; 4] = [1, 20, 200, 1000];
 
-/// The Fetch cases with one partition. Each has a label, the number of bytes to fetch and the size of the returned batches.
+/// The Fetch cases with one partition. Each has a label, the number of bytes to fetch and the size
+/// of the returned batches.
 const FETCHES: [(&str, usize, usize); 7] = [
     ("64 KiB of 16 KiB", 64 << 10, 16 << 10),
     ("256 KiB of 16 KiB", 256 << 10, 16 << 10),
@@ -30,8 +31,8 @@ const FETCHES: [(&str, usize, usize); 7] = [
     ("8 MiB of 1 MiB", 8 << 20, 1 << 20),
 ];
 
-/// The target total size of a case's frames, which all connections share. It allows several distinct frames without using much
-/// memory.
+/// The target total size of a case's frames, which all connections share. It allows several
+/// distinct frames without using much memory.
 const RING_BYTES: usize = 2 << 20;
 
 /// A kind of load. The report lists the cases of a group together.
@@ -66,8 +67,8 @@ impl Group {
         }
     }
 
-    /// Returns the group's loads. Each load is a number of connections and a number of requests in flight per connection. Fetch
-    /// loads have one request in flight, like a real consumer.
+    /// Returns the group's loads. Each load is a number of connections and a number of requests in
+    /// flight per connection. Fetch loads have one request in flight, like a real consumer.
     pub const fn loads(self) -> &'static [(usize, usize)] {
         match self {
             Self::Produce => &[(1, 1), (4, 8)],

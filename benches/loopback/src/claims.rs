@@ -1,10 +1,11 @@
-//! Measures the cost of offloading and redeeming, and their effect on other sessions. The baseline is a process that puts and
-//! gets the same bytes with the same library.
+//! Measures the cost of offloading and redeeming, and their effect on other sessions. The baseline
+//! is a process that puts and gets the same bytes with the same library.
 //!
 //! Invariants:
 //!
 //! * No value is sent twice, so every value is written to the store.
-//! * No value is read from sizegate's cache. The benchmark fails if the number of cache hits increases.
+//! * No value is read from sizegate's cache. The benchmark fails if the number of cache hits
+//!   increases.
 //! * The compared variants take turns in every round.
 
 pub mod broker;
@@ -36,7 +37,8 @@ use crate::peers::{Kind, More, Peer, Programs};
 use crate::process::{self, Others};
 use crate::report::Spread;
 
-/// The number of connections that produce or consume. The baseline makes the same number of concurrent requests.
+/// The number of connections that produce or consume. The baseline makes the same number of
+/// concurrent requests.
 const CONNECTIONS: usize = 4;
 
 const SIZES: [(&str, usize); 2] = [("1 MiB", 1 << 20), ("5 MiB", 5 << 20)];
@@ -49,14 +51,16 @@ const FIRST_COUNT: usize = 150;
 const LOADERS: usize = 50;
 const LOADERS_BYTES: usize = 5 << 20;
 
-/// The memory setting for the benchmarks that redeem. The cache gets only a quarter of this budget, so each value is evicted
-/// before it is read again.
+/// The memory setting for the benchmarks that redeem. The cache gets only a quarter of this budget,
+/// so each value is evicted before it is read again.
 const CONSUMING: &str = "memory: {budget: 128MiB}";
 
-/// The default `max.partition.fetch.bytes` of a consumer. With this limit, each response holds one value.
+/// The default `max.partition.fetch.bytes` of a consumer. With this limit, each response holds one
+/// value.
 const USUAL_BYTES: i32 = 1 << 20;
 
-/// How long the first offload is retried. Offloading fails until sizegate has learned the cluster's id.
+/// How long the first offload is retried. Offloading fails until sizegate has learned the cluster's
+/// id.
 const READY: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
@@ -70,8 +74,8 @@ pub struct ClaimsArgs {
     /// The number of rounds.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// The total size of the values in one measurement, in MiB. It must be large enough that each value is evicted from the
-    /// cache before it is read again.
+    /// The total size of the values in one measurement, in MiB. It must be large enough that each
+    /// value is evicted from the cache before it is read again.
     #[arg(long, default_value_t = 256)]
     mib: usize,
     /// The milliseconds for which another client's latency is measured.
@@ -110,7 +114,8 @@ impl Turn {
     }
 }
 
-/// Divides `value(own)` by `value(other)` for each round, and returns the median and quartiles of these ratios.
+/// Divides `value(own)` by `value(other)` for each round, and returns the median and quartiles of
+/// these ratios.
 fn ratios(own: &[Turn], other: &[Turn], value: impl Fn(&Turn) -> f64) -> Spread {
     let rounds = own.iter().zip(other);
     Spread::of(rounds.map(|(own, other)| value(own) / value(other)))
@@ -274,8 +279,8 @@ impl Rig {
         Ok(())
     }
 
-    /// Runs all rounds. Each round measures three variants: sizegate (0), the [`How::Bare`] baseline (1) and the [`How::Whole`]
-    /// baseline (2). Their order rotates from round to round.
+    /// Runs all rounds. Each round measures three variants: sizegate (0), the [`How::Bare`]
+    /// baseline (1) and the [`How::Whole`] baseline (2). Their order rotates from round to round.
     fn rounds(
         &self,
         mut turn: impl FnMut(usize, usize) -> io::Result<Turn>,
@@ -417,8 +422,9 @@ impl Rig {
         Turn::of(&told, &others)
     }
 
-    /// Compares two ways of reading one offloaded value by their latency. In the first, sizegate redeems the ticket. In the
-    /// second, the consumer fetches the ticket directly from the broker and gets the object itself.
+    /// Compares two ways of reading one offloaded value by their latency. In the first, sizegate
+    /// redeems the ticket. In the second, the consumer fetches the ticket directly from the broker
+    /// and gets the object itself.
     fn first_byte(&self, store: &Store) -> io::Result<()> {
         let peer = self.start(store, CONSUMING)?;
         self.broker.clear();
@@ -427,7 +433,8 @@ impl Rig {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        // Each round has two sets of latencies: one through sizegate, and one for the direct Fetch and GET.
+        // Each round has two sets of latencies: one through sizegate, and one for the direct Fetch
+        // and GET.
         let mut rounds: Vec<[Outcome; 2]> = Vec::new();
         let mut hits = peer.metric("sizegate_claim_cache_hits_total")?;
         for _ in 0..self.args.rounds {
@@ -485,8 +492,9 @@ impl Rig {
         store.clear()
     }
 
-    /// Measures the latency of a client that produces small records, first without other load and then while other clients
-    /// offload. The second measurement covers three routes: the busy proxy, an idle proxy and a direct connection.
+    /// Measures the latency of a client that produces small records, first without other load and
+    /// then while other clients offload. The second measurement covers three routes: the busy
+    /// proxy, an idle proxy and a direct connection.
     fn neighbours(&self, store: &Store) -> io::Result<()> {
         const WAYS: [&str; 4] = [
             "calm",

@@ -1,4 +1,5 @@
-//! Measures the cost of reading a topic that has an offloading rule, compared with the same topic without the rule.
+//! Measures the cost of reading a topic that has an offloading rule, compared with the same topic
+//! without the rule.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -63,11 +64,12 @@ struct Reading {
     cpu_seconds: f64,
 }
 
-/// The results of one round: the cost of reading with the rule, the cost without it, and the CPU seconds needed to decode every
-/// batch once.
+/// The results of one round: the cost of reading with the rule, the cost without it, and the CPU
+/// seconds needed to decode every batch once.
 type Round = (Reading, Reading, f64);
 
-/// A broker and two proxies. The first proxy offloads [`CLAIMS_TOPIC`], and the second offloads an unrelated topic.
+/// A broker and two proxies. The first proxy offloads [`CLAIMS_TOPIC`], and the second offloads an
+/// unrelated topic.
 struct Rig {
     broker: Broker,
     peers: [Peer; 2],
@@ -183,8 +185,8 @@ impl Rig {
             Peer::start_with(Kind::Sizegate, programs, broker.address(), more)
         };
         let peers = [start(CLAIMS_TOPIC)?, start("elsewhere")?];
-        // Wait until the proxies have listed the store. Before that, they do not know which topics have tickets, so they search
-        // every topic.
+        // Wait until the proxies have listed the store. Before that, they do not know which topics
+        // have tickets, so they search every topic.
         thread::sleep(Duration::from_millis(500));
         Ok(Self {
             broker,
@@ -193,8 +195,9 @@ impl Rig {
         })
     }
 
-    /// Fills a partition with `tickets` offloaded records followed by ordinary batches, and reads it twice. Returns the results
-    /// of the first and the second read. Round 0 is a warm-up and is discarded.
+    /// Fills a partition with `tickets` offloaded records followed by ordinary batches, and reads
+    /// it twice. Returns the results of the first and the second read. Round 0 is a warm-up and is
+    /// discarded.
     fn ordinary(
         &self,
         args: &ConsumeArgs,
@@ -224,14 +227,15 @@ impl Rig {
         Ok([first.split_off(1), again.split_off(1)])
     }
 
-    /// Produces batches through the proxy that has the offloading rule, and measures the first read of those batches. Round 0
-    /// is a warm-up and is discarded.
+    /// Produces batches through the proxy that has the offloading rule, and measures the first read
+    /// of those batches. Round 0 is a warm-up and is discarded.
     fn produced_here(&self, args: &ConsumeArgs, codec: Codec) -> io::Result<Vec<Round>> {
         let distinct = distinct_batches(codec);
         let mut client = Client::connect(self.peers[0].address)?;
         client.hello()?;
         let mut rounds = Vec::new();
-        // Use new partitions. `ordinary` has read the lower-numbered ones, so the proxy has already inspected them.
+        // Use new partitions. `ordinary` has read the lower-numbered ones, so the proxy has already
+        // inspected them.
         for partition in args.rounds + 1..=2 * args.rounds + 1 {
             self.broker.clear();
             for batch in distinct.iter().cycle().take(args.batches) {
@@ -244,8 +248,8 @@ impl Rig {
         Ok(rounds.split_off(1))
     }
 
-    /// Writes the same batches to two partitions, and measures reading each. The first partition is written through the
-    /// offloading proxy, and the second directly.
+    /// Writes the same batches to two partitions, and measures reading each. The first partition is
+    /// written through the offloading proxy, and the second directly.
     fn mixed(&self, args: &ConsumeArgs) -> io::Result<Vec<Round>> {
         let mut sizes = [1000; MIXED_RECORDS];
         sizes[MIXED_RECORDS - 1] = MIXED_LARGE_BYTES;
@@ -278,8 +282,8 @@ impl Rig {
         }
     }
 
-    /// Reads `partitions[0]` through the first proxy and `partitions[1]` through the second. The order alternates between
-    /// rounds.
+    /// Reads `partitions[0]` through the first proxy and `partitions[1]` through the second. The
+    /// order alternates between rounds.
     fn read_both(&self, partitions: [i32; 2], round: i32) -> io::Result<(Reading, Reading)> {
         let mut readings = [Reading::default(); 2];
         for turn in 0..2 {

@@ -1,5 +1,6 @@
-//! Measures the latency, throughput and memory of a sidecar proxy under competing load. The competing clients stall during a
-//! request, send batches that must be decoded, reconnect or stop reading.
+//! Measures the latency, throughput and memory of a sidecar proxy under competing load. The
+//! competing clients stall during a request, send batches that must be decoded, reconnect or stop
+//! reading.
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;
@@ -184,8 +185,8 @@ fn backlogged(peer: &Peer) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the proxy's memory use in MiB. It is the sum of the anonymous pages, the kernel memory of the sockets and the metric
-/// `sizegate_held_bytes`, which includes the pipes.
+/// Returns the proxy's memory use in MiB. It is the sum of the anonymous pages, the kernel memory
+/// of the sockets and the metric `sizegate_held_bytes`, which includes the pipes.
 fn memory_mib(peer: &Peer) -> io::Result<f64> {
     let pid = peer.pid().unwrap_or_default();
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -199,7 +200,8 @@ fn memory_mib(peer: &Peer) -> io::Result<f64> {
     let own = table
         .lines()
         .filter(|line| line.contains(&format!("pid={pid},")));
-    // In the output of `ss`, `r` is the receive queue, `w` is the write queue and `f` is the forward-allocated memory.
+    // In the output of `ss`, `r` is the receive queue, `w` is the write queue and `f` is the
+    // forward-allocated memory.
     let fields = own
         .flat_map(|line| line.split(['(', ',']))
         .filter_map(|field| field.strip_prefix(['r', 'w', 'f'])?.parse::<f64>().ok());

@@ -1,10 +1,11 @@
-//! Uses Callgrind to count the instructions that sizegate executes per request. The count covers all work in user space,
-//! including parsing, the verdict, forwarding and the response.
+//! Uses Callgrind to count the instructions that sizegate executes per request. The count covers
+//! all work in user space, including parsing, the verdict, forwarding and the response.
 //!
-//! The result is the difference between two runs with different numbers of requests, so startup and shutdown cancel out.
+//! The result is the difference between two runs with different numbers of requests, so startup and
+//! shutdown cancel out.
 //!
-//! The count must not depend on the clock. Sampling is therefore disabled, and [`TIMER_WHEEL`] and [`CONTROL_PLANE`] are not
-//! counted.
+//! The count must not depend on the clock. Sampling is therefore disabled, and [`TIMER_WHEEL`] and
+//! [`CONTROL_PLANE`] are not counted.
 
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroUsize;
@@ -25,8 +26,8 @@ const FEW: u64 = 200;
 /// The number of additional requests in the longer run.
 const MORE: u64 = 2000;
 
-/// The threshold for large batches. Runs with larger batches send a tenth as many requests, because copying is slow under
-/// Valgrind.
+/// The threshold for large batches. Runs with larger batches send a tenth as many requests, because
+/// copying is slow under Valgrind.
 const LARGE_BYTES: usize = 512 << 10;
 
 /// The timeout of a run. Valgrind adds about 100 µs to each request.
@@ -35,12 +36,13 @@ const TIME: Duration = Duration::from_mins(2);
 /// The maximum allowed increase over the baseline.
 const MAX_INCREASE_PERCENT: u64 = 3;
 
-/// The module whose instructions are not counted. Tokio searches its timer wheel before every sleep, and the length of that
-/// search depends on the time.
+/// The module whose instructions are not counted. Tokio searches its timer wheel before every
+/// sleep, and the length of that search depends on the time.
 const TIMER_WHEEL: &str = "tokio::runtime::time::wheel";
 
-/// A module that appears in the profiles of the control plane's thread and of the main thread. These two threads are not
-/// counted, because the number of refreshes depends on timing and one refresh would change a count by 4%.
+/// A module that appears in the profiles of the control plane's thread and of the main thread.
+/// These two threads are not counted, because the number of refreshes depends on timing and one
+/// refresh would change a count by 4%.
 const CONTROL_PLANE: &str = "sizegate_proxy::server::control_plane";
 
 /// A module that appears in the profile of a worker thread. Worker threads are always counted.
@@ -58,15 +60,17 @@ pub enum Rule {
     Governed,
     /// No additional settings. Compressed batches are decoded when needed, as offloading requires.
     Decoding,
-    /// The same as [`Rule::Decoding`], plus a second rule that offloads and redeems the values of another topic.
+    /// The same as [`Rule::Decoding`], plus a second rule that offloads and redeems the values of
+    /// another topic.
     ClaimsElsewhere,
-    /// The rule has a record limit that is smaller than a batch. Every batch is decoded, because sampling would make the count
-    /// depend on the clock.
+    /// The rule has a record limit that is smaller than a batch. Every batch is decoded, because
+    /// sampling would make the count depend on the clock.
     RecordLimit,
 }
 
 impl Rule {
-    /// Returns two YAML fragments: the additional settings for the topic's rule, and any further rules.
+    /// Returns two YAML fragments: the additional settings for the topic's rule, and any further
+    /// rules.
     const fn rules(self) -> (&'static str, &'static str) {
         match self {
             Self::Plain | Self::Decoding | Self::RecordLimit => ("", ""),
@@ -81,7 +85,8 @@ impl Rule {
         }
     }
 
-    /// Returns the additional sections of the configuration. A claim check uses `folder` as its store.
+    /// Returns the additional sections of the configuration. A claim check uses `folder` as its
+    /// store.
     fn sections(self, folder: &Path) -> String {
         match self {
             Self::Plain | Self::Governed => "inspection: {decode: never}".to_owned(),
@@ -116,9 +121,11 @@ impl Rule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     Produce(Version),
-    /// A Produce request with one batch for each of twenty partitions. It cannot take the fast path for cached request shapes.
+    /// A Produce request with one batch for each of twenty partitions. It cannot take the fast path
+    /// for cached request shapes.
     ProduceToMany,
-    /// A Produce request with one lz4 batch. For this request, the case's batch size means the uncompressed size.
+    /// A Produce request with one lz4 batch. For this request, the case's batch size means the
+    /// uncompressed size.
     ProduceLz4,
     /// A Fetch request whose response has one batch.
     Fetch,
@@ -163,7 +170,8 @@ pub fn write_figures(file: &Path, figures: &Figures) -> io::Result<()> {
     fs::write(file, serde_json::to_string_pretty(figures)? + "\n")
 }
 
-/// Fails if a case of the baseline was not counted, or exceeds its baseline by more than [`MAX_INCREASE_PERCENT`].
+/// Fails if a case of the baseline was not counted, or exceeds its baseline by more than
+/// [`MAX_INCREASE_PERCENT`].
 pub fn check(medians: &Figures, baseline: &Figures) -> io::Result<()> {
     let failure = |(name, figure): (&String, &u64)| match medians.get(name) {
         None => Some(format!("{name}: not counted")),
@@ -179,7 +187,8 @@ pub fn check(medians: &Figures, baseline: &Figures) -> io::Result<()> {
     Err(io::Error::other(failures.join("; ")))
 }
 
-/// Measures the instructions per request, and repeats the measurement `runs` times. Returns the counts in ascending order.
+/// Measures the instructions per request, and repeats the measurement `runs` times. Returns the
+/// counts in ascending order.
 pub fn count(
     programs: &Programs,
     sink: &Sink,
@@ -265,8 +274,8 @@ fn total(profile: &str) -> io::Result<u64> {
                     is_excluded = excluded_ids.contains(id);
                 }
             }
-            // The next line holds the cost of the called function. Skip it, because that function's own entry already counts
-            // it.
+            // The next line holds the cost of the called function. Skip it, because that function's
+            // own entry already counts it.
             Some(("calls", _)) => drop(lines.next()),
             None if first == "totals:" => stated = rest.parse().ok(),
             None if !first.ends_with(':') => {

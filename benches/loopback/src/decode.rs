@@ -1,4 +1,5 @@
-//! Measures the cost of a record limit for each codec, and how well long decodes use the available cores.
+//! Measures the cost of a record limit for each codec, and how well long decodes use the available
+//! cores.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,8 +35,8 @@ const MAX_MESSAGE_BYTES: usize = 1_048_588;
 /// The uncompressed size of the batches that cause long decodes.
 const LONG_BYTES: usize = 900 << 10;
 
-/// The total uncompressed size of the distinct batches in a load. Repeating one small batch would train the branch predictor
-/// and make decoding look too fast.
+/// The total uncompressed size of the distinct batches in a load. Repeating one small batch would
+/// train the branch predictor and make decoding look too fast.
 const DISTINCT_BYTES: usize = 2 << 20;
 
 const CONNECTIONS: usize = 4;
@@ -129,7 +130,8 @@ fn start_sizegate(
     Peer::start_with(kind, programs, sink.address(), more)
 }
 
-/// The indexes into one round's costs. The proxies come first, in the order in which they are started.
+/// The indexes into one round's costs. The proxies come first, in the order in which they are
+/// started.
 const HAPROXY: usize = 0;
 const UNLIMITED: usize = 1;
 const SIDECAR: usize = 2;

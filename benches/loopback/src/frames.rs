@@ -1,7 +1,8 @@
-//! Builds the requests that clients send: valid Kafka frames that are encoded once and sent many times.
+//! Builds the requests that clients send: valid Kafka frames that are encoded once and sent many
+//! times.
 //!
-//! A frame is a whole request with its length prefix. Batches have magic 2 and a correct CRC, and are uncompressed unless a
-//! codec is specified.
+//! A frame is a whole request with its length prefix. Batches have magic 2 and a correct CRC, and
+//! are uncompressed unless a codec is specified.
 
 use std::io::Write as _;
 
@@ -42,7 +43,8 @@ pub const LZ4_BLOCK_BYTES: usize = 64 << 10;
 /// The bit of a block's length that marks an uncompressed block.
 const LZ4_UNCOMPRESSED_FLAG: u32 = 1 << 31;
 
-/// The version of Fetch requests. It identifies topics by id, and its responses can end with broker addresses.
+/// The version of Fetch requests. It identifies topics by id, and its responses can end with broker
+/// addresses.
 pub const FETCH_VERSION: i16 = 17;
 
 /// An arbitrary timestamp: 2024-01-01.
@@ -147,8 +149,8 @@ impl Version {
     }
 }
 
-/// A sequence of frames that clients send repeatedly. The frames have the correlation ids 0, 1, 2, … and are stored
-/// contiguously, so consecutive frames form one slice.
+/// A sequence of frames that clients send repeatedly. The frames have the correlation ids 0, 1, 2,
+/// … and are stored contiguously, so consecutive frames form one slice.
 pub struct Ring {
     bytes: Vec<u8>,
     /// The position of each frame, followed by the end of the last.
@@ -159,13 +161,14 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Builds `count` Produce frames with `acks=all`. Each has one batch with a wire size of `batch_bytes`. The partition
-    /// rotates from frame to frame.
+    /// Builds `count` Produce frames with `acks=all`. Each has one batch with a wire size of
+    /// `batch_bytes`. The partition rotates from frame to frame.
     pub fn produce(count: usize, batch_bytes: usize, version: Version, content: Content) -> Self {
         Self::of(count, version, |n| batch(batch_bytes, content, n as u64))
     }
 
-    /// Builds `count` Produce frames, in which frame `n` contains `batch(n)`. The partition rotates from frame to frame.
+    /// Builds `count` Produce frames, in which frame `n` contains `batch(n)`. The partition rotates
+    /// from frame to frame.
     pub fn of(count: usize, version: Version, batch: impl Fn(usize) -> Vec<u8>) -> Self {
         Self::in_a_row(count, version, |n| {
             let partition = (n % TURNS) as i32;
@@ -173,8 +176,8 @@ impl Ring {
         })
     }
 
-    /// Builds `count` Produce frames. Each frame writes to `partitions` partitions, with one batch of `batch_bytes` per
-    /// partition.
+    /// Builds `count` Produce frames. Each frame writes to `partitions` partitions, with one batch
+    /// of `batch_bytes` per partition.
     pub fn produce_to_many(
         count: usize,
         partitions: i32,
@@ -188,7 +191,8 @@ impl Ring {
         })
     }
 
-    /// Builds `count` Fetch frames, each of which requests `records_bytes` per partition in batches of `batch_bytes`.
+    /// Builds `count` Fetch frames, each of which requests `records_bytes` per partition in batches
+    /// of `batch_bytes`.
     pub fn fetch(count: usize, partitions: i32, records_bytes: usize, batch_bytes: usize) -> Self {
         let one = |n| fetch(n as i32, partitions, records_bytes, batch_bytes);
         Self {
@@ -211,7 +215,8 @@ impl Ring {
         }
     }
 
-    /// Returns whether the frames are Fetch requests. If so, throughput is measured in response bytes.
+    /// Returns whether the frames are Fetch requests. If so, throughput is measured in response
+    /// bytes.
     pub const fn is_fetch(&self) -> bool {
         self.is_fetch
     }
@@ -231,7 +236,8 @@ impl Ring {
         self.starts.len() - 1
     }
 
-    /// Returns up to `wanted` consecutive frames as one slice, starting at index `nth`. The slice stops at the end of the ring.
+    /// Returns up to `wanted` consecutive frames as one slice, starting at index `nth`. The slice
+    /// stops at the end of the ring.
     pub fn frames(&self, nth: usize, wanted: usize) -> &[u8] {
         let end = (nth + wanted).min(self.count());
         &self.bytes[self.starts[nth]..self.starts[end]]
@@ -255,12 +261,14 @@ pub fn all_topics() -> Vec<u8> {
     framed(&body)
 }
 
-/// Builds a Produce request to [`TOPIC`] with `acks=all` and one batch for each of these partitions.
+/// Builds a Produce request to [`TOPIC`] with `acks=all` and one batch for each of these
+/// partitions.
 pub fn produce(correlation_id: i32, version: Version, batches: &[(i32, Vec<u8>)]) -> Vec<u8> {
     produce_to(TOPIC, TOPIC_ID, correlation_id, version, batches)
 }
 
-/// Builds a Produce request to any topic, with `acks=all` and one batch for each of these partitions.
+/// Builds a Produce request to any topic, with `acks=all` and one batch for each of these
+/// partitions.
 pub fn produce_to(
     topic: &str,
     topic_id: Uuid,
@@ -291,10 +299,12 @@ pub fn produce_to(
 /// The size of the stamp: the unique number with which each value of [`Large`] starts.
 const STAMP_BYTES: usize = 16;
 
-/// A template for Produce requests to [`CLAIMS_TOPIC`], each with one large, unique value. Only the first bytes of the frame
-/// are updated for each request, so building requests does not distort the measurement.
+/// A template for Produce requests to [`CLAIMS_TOPIC`], each with one large, unique value. Only the
+/// first bytes of the frame are updated for each request, so building requests does not distort the
+/// measurement.
 pub struct Large {
-    /// The first part of the frame. It ends with the stamp, which is the only part of the value that changes.
+    /// The first part of the frame. It ends with the stamp, which is the only part of the value
+    /// that changes.
     head: Vec<u8>,
     rest: Vec<u8>,
     /// The position of the batch in `head`.
@@ -320,7 +330,8 @@ impl Large {
             Version::V13,
             &[(partition, batch)],
         );
-        // The batch is followed by three empty sets of tagged fields: the partition's, the topic's and the request's.
+        // The batch is followed by three empty sets of tagged fields: the partition's, the topic's
+        // and the request's.
         let batch_at = frame.len() - 3 - batch_bytes;
         // The value is followed by one byte, the record's header count of zero.
         let stamp_at = batch_at + batch_bytes - 1 - value_bytes;
@@ -369,15 +380,16 @@ pub fn fetch_large(correlation_id: i32, partition: i32, offset: i64, most_bytes:
     fetch_of(correlation_id, request, CLAIMS_TOPIC_ID, vec![partition])
 }
 
-/// Builds a Fetch v17 request like that of a Kafka 4 consumer without a fetch session. The `min_bytes` field is reused to tell
-/// the sink which batch size to return.
+/// Builds a Fetch v17 request like that of a Kafka 4 consumer without a fetch session. The
+/// `min_bytes` field is reused to tell the sink which batch size to return.
 fn fetch(
     correlation_id: i32,
     partitions: i32,
     records_bytes: usize,
     batch_bytes: usize,
 ) -> Vec<u8> {
-    // Advance the offset like a real consumer, because sizegate does extra work for a consumer that repeats an offset.
+    // Advance the offset like a real consumer, because sizegate does extra work for a consumer that
+    // repeats an offset.
     let offset = i64::from(correlation_id) * 1_000_000;
     let partition = |index| {
         FetchPartition::default()
@@ -410,8 +422,8 @@ fn fetch_of(
     framed(&body)
 }
 
-/// Builds an uncompressed batch of `batch_bytes`. The batch is one byte smaller if varint lengths make the exact size
-/// impossible.
+/// Builds an uncompressed batch of `batch_bytes`. The batch is one byte smaller if varint lengths
+/// make the exact size impossible.
 pub fn batch(batch_bytes: usize, content: Content, seed: u64) -> Vec<u8> {
     compressed_batch(batch_bytes, Codec::None, content, seed)
 }
@@ -473,7 +485,8 @@ fn record_bytes(value_bytes: usize, offset_delta: i32) -> usize {
 }
 
 fn record_body_bytes(value_bytes: usize, offset_delta: i32) -> usize {
-    // The fields are the attributes, a timestamp delta of 0, the offset delta, a null key, the value and a header count of 0.
+    // The fields are the attributes, a timestamp delta of 0, the offset delta, a null key, the
+    // value and a header count of 0.
     1 + 1
         + varint_bytes(offset_delta.into())
         + 1
@@ -493,7 +506,8 @@ fn record(out: &mut Vec<u8>, offset_delta: i32, value: &[u8]) {
     varint(out, 0);
 }
 
-/// Builds a zstd batch with one record, whose value is `bytes` zeros. The compression ratio is about 32,000.
+/// Builds a zstd batch with one record, whose value is `bytes` zeros. The compression ratio is
+/// about 32,000.
 #[allow(clippy::disallowed_types, clippy::disallowed_methods)]
 pub fn zstd_bomb(bytes: usize) -> Vec<u8> {
     let mut encoder = zstd::Encoder::new(Vec::new(), 3).expect("a zstd encoder");
@@ -513,7 +527,8 @@ pub fn zstd_bomb(bytes: usize) -> Vec<u8> {
     sealed(&encoder.finish().expect("cannot write to a Vec"), 1, 4)
 }
 
-/// Builds a batch with the correct length and CRC. If `attributes` names a codec, `records` must already be compressed.
+/// Builds a batch with the correct length and CRC. If `attributes` names a codec, `records` must
+/// already be compressed.
 fn sealed(records: &[u8], count: i32, attributes: i16) -> Vec<u8> {
     let mut crced = Vec::with_capacity(records.len() + 40);
     crced.extend_from_slice(&attributes.to_be_bytes());

@@ -1,4 +1,5 @@
-//! Measures a proxy's resident memory per connection: before any request, after a small one and after a larger one.
+//! Measures a proxy's resident memory per connection: before any request, after a small one and
+//! after a larger one.
 
 use std::io;
 use std::thread;
@@ -12,11 +13,12 @@ use crate::peers::{Kind, Peer, Programs};
 use crate::process;
 use crate::sink::Sink;
 
-/// The maximum time to wait for the proxy to open its connections to the sink. The wait may time out, because a proxy may
-/// connect only when it receives a request.
+/// The maximum time to wait for the proxy to open its connections to the sink. The wait may time
+/// out, because a proxy may connect only when it receives a request.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// A proxy's resident memory in KiB. The per-connection figures are computed after subtracting `base_kib`.
+/// A proxy's resident memory in KiB. The per-connection figures are computed after subtracting
+/// `base_kib`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Idle {
     pub peer: &'static str,
@@ -45,7 +47,8 @@ pub fn measure(
 ) -> io::Result<Idle> {
     let peer = Peer::start(kind, programs, sink.address())?;
     let pid = peer.pid().ok_or_else(|| io::Error::other("no process"))?;
-    // The first connection triggers one-time allocations, so it is opened before the base is measured.
+    // The first connection triggers one-time allocations, so it is opened before the base is
+    // measured.
     let small = frames::produce(0, version, &[(0, frames::batch(1 << 10, Content::Json, 1))]);
     let large = frames::produce(
         0,

@@ -1,5 +1,6 @@
-//! Measures the cost of a limit on a batch's contents, for each codec. The same batches are sent through two sizegate
-//! processes. One has only the batch gate, and the other also has `uncompressed_bytes: 4MiB`.
+//! Measures the cost of a limit on a batch's contents, for each codec. The same batches are sent
+//! through two sizegate processes. One has only the batch gate, and the other also has
+//! `uncompressed_bytes: 4MiB`.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ pub struct Cost {
     pub codec: Codec,
     /// The size of a request, including its compressed batch.
     pub frame_bytes: usize,
-    /// The proxy's CPU time per request in µs, without the limit on contents. `with_us` is the time with that limit.
+    /// The proxy's CPU time per request in µs, without the limit on contents. `with_us` is the time
+    /// with that limit.
     pub without_us: Spread,
     pub with_us: Spread,
     /// The ratio of `with_us` to `without_us` within each round.
@@ -49,7 +51,8 @@ pub fn run(
     let peers = [start("")?, start(LIMIT)?];
     for (batch, batch_bytes) in SIZES {
         for codec in Codec::ALL {
-            // Every frame has the same batch, because different batches would compress to different sizes.
+            // Every frame has the same batch, because different batches would compress to different
+            // sizes.
             let batch_of = |_| frames::compressed_batch(batch_bytes, codec, plan.content, 1);
             let ring = Arc::new(Ring::of(32, plan.version, batch_of));
             let mut us = [Vec::new(), Vec::new()];

@@ -1,8 +1,8 @@
-//! Provides clients that send pre-built frames and check every response. A client's depth is its maximum number of requests
-//! in flight.
+//! Provides clients that send pre-built frames and check every response. A client's depth is its
+//! maximum number of requests in flight.
 //!
-//! Invariant: every run ends. A client stops sending at the deadline and awaits the outstanding responses. A read or write
-//! times out after 10 s.
+//! Invariant: every run ends. A client stops sending at the deadline and awaits the outstanding
+//! responses. A read or write times out after 10 s.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
@@ -15,8 +15,8 @@ use crate::frames::{self, Ring, TOPIC, Version};
 
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// The size of the read buffer. One read holds many Produce responses, or part of a Fetch response. With a smaller buffer, the
-/// load generator would be the bottleneck instead of the proxy.
+/// The size of the read buffer. One read holds many Produce responses, or part of a Fetch response.
+/// With a smaller buffer, the load generator would be the bottleneck instead of the proxy.
 const READ_BYTES: usize = 256 << 10;
 
 /// The number of bytes that are checked at the start of each response.
@@ -27,11 +27,13 @@ const HEAD_BYTES: usize = 64;
 pub struct Outcome {
     /// The number of requests that received a response.
     pub requests: u64,
-    /// The bytes of the Produce requests sent, or of the Fetch responses received, including length prefixes.
+    /// The bytes of the Produce requests sent, or of the Fetch responses received, including length
+    /// prefixes.
     pub bytes: u64,
     /// The time from the start of the run to its last response.
     pub elapsed: Duration,
-    /// The latencies in ascending order. Each is measured from the start of writing a request to the last byte of its response.
+    /// The latencies in ascending order. Each is measured from the start of writing a request to
+    /// the last byte of its response.
     pub latencies_ns: Vec<u64>,
 }
 
@@ -60,13 +62,15 @@ impl Clients {
         (0..count).map(connect).collect::<io::Result<_>>().map(Self)
     }
 
-    /// Sends one request at a time from each client in turn, at a total of `rate` requests per second.
+    /// Sends one request at a time from each client in turn, at a total of `rate` requests per
+    /// second.
     pub fn run_in_turn(&mut self, ring: &Ring, time: Duration, rate: u32) -> io::Result<Outcome> {
         self.run_paced(ring, time, rate, |_| Instant::now())
     }
 
-    /// Sends requests like [`Clients::run_in_turn`], but measures latency from the time at which a request is due. A slow
-    /// response therefore also adds to the latency of the requests that it delays.
+    /// Sends requests like [`Clients::run_in_turn`], but measures latency from the time at which a
+    /// request is due. A slow response therefore also adds to the latency of the requests that it
+    /// delays.
     pub fn run_on_schedule(
         &mut self,
         ring: &Ring,
@@ -101,8 +105,8 @@ impl Clients {
         Ok(outcome)
     }
 
-    /// Runs all clients concurrently, each with `depth` requests in flight. A client stops when `time` has passed or when it
-    /// has sent `max_requests`.
+    /// Runs all clients concurrently, each with `depth` requests in flight. A client stops when
+    /// `time` has passed or when it has sent `max_requests`.
     pub fn run(
         &mut self,
         ring: &Arc<Ring>,
@@ -186,7 +190,8 @@ impl Client {
         self.ask_in_pieces([frame, &[]])
     }
 
-    /// Sends a frame from two pieces with a vectored write, and returns the response without its length prefix.
+    /// Sends a frame from two pieces with a vectored write, and returns the response without its
+    /// length prefix.
     pub fn ask_in_pieces(&mut self, pieces: [&[u8]; 2]) -> io::Result<Vec<u8>> {
         let written = self.stream.write_vectored(&pieces.map(IoSlice::new))?;
         let of_first = written.min(pieces[0].len());
@@ -231,8 +236,8 @@ impl Client {
                 let slice = ring.frames(next, wanted);
                 let count = wanted.min(ring.count() - next);
                 sent_at.extend(std::iter::repeat_n(now, count));
-                // Write each frame separately, as real clients do. A combined write would favour a proxy that waits for more
-                // data.
+                // Write each frame separately, as real clients do. A combined write would favour a
+                // proxy that waits for more data.
                 for nth in next..next + count {
                     self.stream.write_all(ring.frames(nth, 1))?;
                 }
@@ -260,8 +265,8 @@ impl Client {
         }
     }
 
-    /// Reads from the socket once, and checks each response that is now complete. Returns the number of those responses and the
-    /// number of bytes read.
+    /// Reads from the socket once, and checks each response that is now complete. Returns the
+    /// number of those responses and the number of bytes read.
     fn responses(&mut self, ring: &Ring, expected: &mut usize) -> io::Result<(usize, usize)> {
         let read = self.stream.read(&mut self.read)?;
         if read == 0 {
@@ -296,7 +301,8 @@ impl Client {
     }
 }
 
-/// Returns how many bytes of a response to collect in `head`: first the length prefix, and then up to [`HEAD_BYTES`].
+/// Returns how many bytes of a response to collect in `head`: first the length prefix, and then up
+/// to [`HEAD_BYTES`].
 fn wanted(head: &[u8]) -> usize {
     match head.len() {
         ..4 => 4,
@@ -310,8 +316,8 @@ fn length(head: &[u8]) -> usize {
         .map_or(0, |prefix| u32::from_be_bytes(*prefix) as usize)
 }
 
-/// Checks that a response has this correlation id and no error. The error code is that of the first partition for Produce, and
-/// the top-level one for Fetch.
+/// Checks that a response has this correlation id and no error. The error code is that of the first
+/// partition for Produce, and the top-level one for Fetch.
 pub fn check(response: &[u8], correlation_id: i32, ring: &Ring) -> io::Result<()> {
     check_produce_or_fetch(response, correlation_id, ring.version(), ring.is_fetch())
 }
@@ -334,8 +340,8 @@ fn check_produce_or_fetch(
         // The error code follows the correlation id, the tagged fields and the throttle time.
         4 + 1 + 4
     } else {
-        // The error code follows the correlation id, the tagged fields, the topic count, the topic, the partition count and the
-        // partition index.
+        // The error code follows the correlation id, the tagged fields, the topic count, the topic,
+        // the partition count and the partition index.
         let topic_bytes = match version {
             Version::V9 => 1 + TOPIC.len(),
             Version::V13 => 16,

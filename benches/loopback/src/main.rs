@@ -1,10 +1,11 @@
 //! Compares sizegate with HAProxy and a direct connection, on one machine and in one run.
 //!
-//! [`frames`] builds the requests, [`load`] sends them through one of the [`peers`], and [`sink`] responds. [`cases`] lists
-//! the loads, [`rounds`] measures them, [`idle`] measures the memory of idle connections, and [`report`] writes the results.
+//! [`frames`] builds the requests, [`load`] sends them through one of the [`peers`], and [`sink`]
+//! responds. [`cases`] lists the loads, [`rounds`] measures them, [`idle`] measures the memory of
+//! idle connections, and [`report`] writes the results.
 //!
-//! [`count`], [`bombs`], [`inside`], [`decode`], [`consume`], [`contention`], [`metadata`] and [`claims`] are separate
-//! benchmarks. `benches/README.md` explains the figures.
+//! [`count`], [`bombs`], [`inside`], [`decode`], [`consume`], [`contention`], [`metadata`] and
+//! [`claims`] are separate benchmarks. `benches/README.md` explains the figures.
 
 mod bombs;
 mod cases;
@@ -54,7 +55,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Compares sizegate's latency, throughput, CPU and memory with HAProxy and a direct connection.
+    /// Compares sizegate's latency, throughput, CPU and memory with HAProxy and a direct
+    /// connection.
     Run(RunArgs),
     /// Counts the instructions per request with Callgrind.
     Count(CountArgs),
@@ -64,11 +66,13 @@ enum Command {
     Inside(InsideArgs),
     /// Measures the cost of the claim check, compared with plain PUTs and GETs of the same bytes.
     Claims(claims::ClaimsArgs),
-    /// Measures the cost of a record limit on compressed batches, compared with HAProxy plus one decode.
+    /// Measures the cost of a record limit on compressed batches, compared with HAProxy plus one
+    /// decode.
     Decode(decode::DecodeArgs),
     /// Measures the cost of reading a topic with an offloading rule, compared with one without.
     Consume(consume::ConsumeArgs),
-    /// Measures a sidecar proxy while other clients stall, cause long decodes, reconnect or stop reading.
+    /// Measures a sidecar proxy while other clients stall, cause long decodes, reconnect or stop
+    /// reading.
     Contention(contention::ContentionArgs),
     /// Measures the cost of forwarding and refreshing the metadata of a large cluster.
     Metadata(metadata::MetadataArgs),
@@ -152,7 +156,8 @@ struct CountArgs {
     /// The directory for the configuration, the log and the last profile.
     #[arg(long)]
     directory: PathBuf,
-    /// A file with earlier counts. Count only its cases, and fail if a median is more than 3% above the earlier count.
+    /// A file with earlier counts. Count only its cases, and fail if a median is more than 3% above
+    /// the earlier count.
     #[arg(long)]
     baseline: Option<PathBuf>,
     /// Write the medians to this file as a new baseline, instead of checking them.
@@ -204,7 +209,8 @@ struct LoadArgs {
     /// The wire size of a batch.
     #[arg(long, default_value_t = 16384)]
     batch_bytes: usize,
-    /// Instead of producing, fetch this many bytes of records per request, in batches of `--batch-bytes`.
+    /// Instead of producing, fetch this many bytes of records per request, in batches of
+    /// `--batch-bytes`.
     #[arg(long)]
     fetch_bytes: Option<usize>,
     #[arg(long, default_value_t = 5)]
@@ -495,8 +501,8 @@ fn load(args: &LoadArgs) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the number of sink workers: one, plus one for every four CPUs. Fewer could make the sink the bottleneck, and more
-/// would take CPU time from the proxy.
+/// Returns the number of sink workers: one, plus one for every four CPUs. Fewer could make the sink
+/// the bottleneck, and more would take CPU time from the proxy.
 fn sink_workers() -> io::Result<usize> {
     Ok(1 + thread::available_parallelism()?.get() / 4)
 }

@@ -1,4 +1,5 @@
-//! Measures the cost of a large cluster: forwarding its Metadata responses, and refreshing its topics and limits.
+//! Measures the cost of a large cluster: forwarding its Metadata responses, and refreshing its
+//! topics and limits.
 
 use std::collections::HashMap;
 use std::io::{self, Read as _, Write as _};
@@ -109,7 +110,8 @@ fn response_ms(peer: &Peer) -> io::Result<f64> {
     Ok((clock.elapsed()? / REQUESTS_PER_ROUND).as_secs_f64() * 1e3)
 }
 
-/// Returns the CPU time that one metadata refresh takes in an otherwise idle sizegate, in milliseconds.
+/// Returns the CPU time that one metadata refresh takes in an otherwise idle sizegate, in
+/// milliseconds.
 fn refresh_ms(kind: Kind, programs: &Programs, broker: &Broker) -> io::Result<f64> {
     let more = More {
         cluster: "admin: {refresh_interval: 200ms}",

@@ -1,4 +1,5 @@
-//! Starts the peers that the benchmark compares. A peer is a route to the sink: a direct connection, HAProxy or sizegate.
+//! Starts the peers that the benchmark compares. A peer is a route to the sink: a direct
+//! connection, HAProxy or sizegate.
 //!
 //! Invariants:
 //!
@@ -88,7 +89,8 @@ impl Peer {
         Self::start_with(kind, programs, sink, More::default())
     }
 
-    /// Starts a peer in front of `sink`. If the peer is sizegate, `more` is added to its configuration.
+    /// Starts a peer in front of `sink`. If the peer is sizegate, `more` is added to its
+    /// configuration.
     pub fn start_with(
         kind: Kind,
         programs: &Programs,
@@ -158,8 +160,8 @@ impl Peer {
         };
         let counted = sizegate(&one, address, sink, more)?;
         let mut command = Command::new("valgrind");
-        // Without these variables, sizegate would re-execute itself to set them. Valgrind would not trace the re-executed
-        // program.
+        // Without these variables, sizegate would re-execute itself to set them. Valgrind would not
+        // trace the re-executed program.
         command
             .env("MALLOC_MMAP_THRESHOLD_", "2097152")
             .env("MALLOC_TRIM_THRESHOLD_", "8388608");
@@ -335,7 +337,8 @@ fn haproxy(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Re
     )
 }
 
-/// Returns the command for an HAProxy that always splices. Its pipes hold 1 MiB, because smaller ones cost more CPU.
+/// Returns the command for an HAProxy that always splices. Its pipes hold 1 MiB, because smaller
+/// ones cost more CPU.
 fn splicing(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::Result<Command> {
     let global = "tune.pipesize 1048576";
     let defaults = "option splice-request\n    option splice-response";
@@ -349,8 +352,9 @@ fn splicing(programs: &Programs, address: SocketAddr, sink: SocketAddr) -> io::R
     )
 }
 
-/// Writes an HAProxy configuration for TCP mode, and returns the command that runs HAProxy with it. The configuration is not
-/// tuned, except for the number of threads and the lines in `global` and `defaults`.
+/// Writes an HAProxy configuration for TCP mode, and returns the command that runs HAProxy with it.
+/// The configuration is not tuned, except for the number of threads and the lines in `global` and
+/// `defaults`.
 ///
 /// HAProxy needs two file descriptors for each of its `maxconn` connections.
 pub fn haproxy_in_tcp_mode(
@@ -404,8 +408,8 @@ pub struct More<'a> {
     pub sections: &'a str,
 }
 
-/// Writes a configuration, and returns the command that runs sizegate with it. The batch gate checks two limits: the one
-/// learned from the broker and the one set by a rule.
+/// Writes a configuration, and returns the command that runs sizegate with it. The batch gate
+/// checks two limits: the one learned from the broker and the one set by a rule.
 fn sizegate(
     programs: &Programs,
     address: SocketAddr,
@@ -463,8 +467,9 @@ admin: {{bind: 127.0.0.1:{admin_port}}}
     Ok(command)
 }
 
-/// Returns the first of `count` consecutive free ports. The ports are below the ephemeral range, so an outgoing connection
-/// cannot take one before the proxy binds it. Another server still could, which [`Peer::check_port`] detects.
+/// Returns the first of `count` consecutive free ports. The ports are below the ephemeral range, so
+/// an outgoing connection cannot take one before the proxy binds it. Another server still could,
+/// which [`Peer::check_port`] detects.
 pub fn free_ports(count: u16) -> io::Result<u16> {
     for attempt in 0..100u32 {
         let now = SystemTime::now()

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-/// The number of CPU time ticks per second in /proc (`USER_HZ`). It is the same on every Linux platform that Rust supports.
+/// The number of CPU time ticks per second in /proc (`USER_HZ`). It is the same on every Linux
+/// platform that Rust supports.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// CPU time spent so far.
@@ -30,7 +31,8 @@ impl Cpu {
     }
 }
 
-/// A stopwatch for the CPU time of unrelated processes, which are all except the peer and the benchmark itself.
+/// A stopwatch for the CPU time of unrelated processes, which are all except the peer and the
+/// benchmark itself.
 pub struct Others {
     busy: Duration,
     rig: Cpu,
@@ -45,8 +47,8 @@ impl Others {
         })
     }
 
-    /// Returns the CPU time that unrelated processes have used since the start. `peer` is the peer's CPU time in the same
-    /// period.
+    /// Returns the CPU time that unrelated processes have used since the start. `peer` is the
+    /// peer's CPU time in the same period.
     pub fn spent(&self, peer: Duration) -> io::Result<Duration> {
         let busy = machine_busy()?.saturating_sub(self.busy);
         let rig = cpu(std::process::id())?.since(self.rig);
@@ -60,7 +62,8 @@ pub fn share_of_machine(spent: Duration, time: Duration) -> io::Result<f64> {
     Ok(spent.as_secs_f64() / (time.as_secs_f64() * cores))
 }
 
-/// Returns the user and system time of a process with all its threads, from /proc/PID/stat. The resolution is 10 ms.
+/// Returns the user and system time of a process with all its threads, from /proc/PID/stat. The
+/// resolution is 10 ms.
 pub fn cpu(pid: u32) -> io::Result<Cpu> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The second field is the process name in parentheses, which may contain any character.
@@ -82,8 +85,8 @@ pub fn cpu(pid: u32) -> io::Result<Cpu> {
     })
 }
 
-/// A stopwatch for a process's CPU time. It has nanosecond resolution, unlike [`cpu`], but it does not count threads that exit
-/// during the measurement.
+/// A stopwatch for a process's CPU time. It has nanosecond resolution, unlike [`cpu`], but it does
+/// not count threads that exit during the measurement.
 pub struct CpuClock {
     pid: Option<u32>,
     before: HashMap<PathBuf, Duration>,

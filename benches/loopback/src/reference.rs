@@ -1,5 +1,5 @@
-//! Measures the time to decompress a batch once with the fastest library for each codec. Checking a record limit cannot cost
-//! less than that.
+//! Measures the time to decompress a batch once with the fastest library for each codec. Checking a
+//! record limit cannot cost less than that.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -11,7 +11,8 @@ use crate::process;
 
 const XERIAL_HEADER_BYTES: usize = 16;
 
-/// The reference decoders (liblz4, snap, libzstd and libdeflate), with their contexts and one output buffer.
+/// The reference decoders (liblz4, snap, libzstd and libdeflate), with their contexts and one
+/// output buffer.
 pub struct Libraries {
     gzip: libdeflater::Decompressor,
     zstd: zstd::bulk::Decompressor<'static>,
@@ -76,7 +77,8 @@ impl Libraries {
     }
 }
 
-/// Iterates over length-prefixed blocks. Stops at an empty block, or at an uncompressed lz4 block, which needs no decoding.
+/// Iterates over length-prefixed blocks. Stops at an empty block, or at an uncompressed lz4 block,
+/// which needs no decoding.
 fn blocks(mut rest: &[u8], length: fn([u8; 4]) -> u32) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (prefix, after) = rest.split_first_chunk()?;

@@ -1,4 +1,5 @@
-//! Builds the report: medians with their quartiles, ratios within each round, and a description of the environment.
+//! Builds the report: medians with their quartiles, ratios within each round, and a description of
+//! the environment.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -237,7 +238,8 @@ impl Report {
                     out,
                     "\n## {title}: connections {connections}, depth {depth}\n"
                 )?;
-                // With one connection or a fixed rate, peers differ in latency and CPU per request rather than in throughput.
+                // With one connection or a fixed rate, peers differ in latency and CPU per request
+                // rather than in throughput.
                 if connections == 1 || group.rate().is_some() {
                     write_latency(out, &cells)?;
                 } else {

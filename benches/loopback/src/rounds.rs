@@ -1,4 +1,5 @@
-//! Runs interleaved rounds. Each round measures every peer under every case and load, and starts with a different peer.
+//! Runs interleaved rounds. Each round measures every peer under every case and load, and starts
+//! with a different peer.
 
 use std::io;
 use std::sync::Arc;
@@ -151,8 +152,8 @@ pub fn measure(plan: &Plan, peer: &Peer, sink: &Sink, load: &Load<'_>) -> io::Re
     })
 }
 
-/// Verifies that every response came from the sink, and not from the peer itself. The sink counts a request only after it has
-/// responded, so this waits briefly for the count to catch up.
+/// Verifies that every response came from the sink, and not from the peer itself. The sink counts a
+/// request only after it has responded, so this waits briefly for the count to catch up.
 fn await_sink(sink: &Sink, requests: u64) -> io::Result<()> {
     let start = Instant::now();
     while sink.requests() < requests {

@@ -1,10 +1,11 @@
 //! A fake broker that responds immediately and stores nothing. Every peer forwards to it.
 //!
-//! The sink must do as little as possible, so that the benchmark measures the peer. Each worker has one thread and one large
-//! buffer. It answers all requests from one read with a single write, because every write wakes the client.
+//! The sink must do as little as possible, so that the benchmark measures the peer. Each worker has
+//! one thread and one large buffer. It answers all requests from one read with a single write,
+//! because every write wakes the client.
 //!
-//! With one write per response, those wake-ups would dominate. A direct connection with eight 1 KiB requests in flight would
-//! then reach only 57,000 requests per second instead of 290,000.
+//! With one write per response, those wake-ups would dominate. A direct connection with eight 1 KiB
+//! requests in flight would then reach only 57,000 requests per second instead of 290,000.
 
 pub mod control;
 mod fetch;
@@ -24,8 +25,8 @@ use mio::{Events, Interest, Poll, Token, Waker};
 
 use inbound::Inbound;
 
-/// The size of the read buffer. In similar copy loops, a larger buffer was no faster, and one of 64 KiB was slower for large
-/// frames.
+/// The size of the read buffer. In similar copy loops, a larger buffer was no faster, and one of
+/// 64 KiB was slower for large frames.
 const READ_BYTES: usize = 256 << 10;
 
 const WAKER: Token = Token(usize::MAX);
@@ -88,7 +89,8 @@ impl Sink {
     }
 }
 
-/// Assigns connections to the workers round-robin, so that even a few connections are spread across the threads.
+/// Assigns connections to the workers round-robin, so that even a few connections are spread across
+/// the threads.
 fn deal(listener: &TcpListener, hands: &[(mpsc::Sender<TcpStream>, Waker)]) {
     for (sender, waker) in hands.iter().cycle() {
         let accepted = listener.accept().and_then(|(stream, _)| {
@@ -206,8 +208,9 @@ impl Connection {
             {
                 return false;
             }
-            // A short read means that the socket is drained, and new data will raise a new event (see epoll(7)). But an EOF
-            // that arrived together with the data raises no new event, so keep reading if the peer has closed.
+            // A short read means that the socket is drained, and new data will raise a new event
+            // (see epoll(7)). But an EOF that arrived together with the data raises no new event,
+            // so keep reading if the peer has closed.
             if read < buffer.len() && !is_ending {
                 return true;
             }

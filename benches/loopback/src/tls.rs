@@ -1,7 +1,9 @@
-//! Provides TLS on both sides of the proxies (`run --tls`). The load generator and the sink use plain TCP, so an additional
-//! HAProxy on each side converts between TCP and TLS. The CPU time of these additional processes is not counted.
+//! Provides TLS on both sides of the proxies (`run --tls`). The load generator and the sink use
+//! plain TCP, so an additional HAProxy on each side converts between TCP and TLS. The CPU time of
+//! these additional processes is not counted.
 //!
-//! Invariant: sizegate and the baseline HAProxy use the same certificate, TLS 1.3 and the same cipher suite.
+//! Invariant: sizegate and the baseline HAProxy use the same certificate, TLS 1.3 and the same
+//! cipher suite.
 
 use std::fs;
 use std::io;
@@ -11,7 +13,8 @@ use std::process::Command;
 
 use crate::peers::{Programs, haproxy_in_tcp_mode};
 
-/// The cipher suite for both sizegate and HAProxy. It is set explicitly because their defaults differ.
+/// The cipher suite for both sizegate and HAProxy. It is set explicitly because their defaults
+/// differ.
 const CIPHER: &str = "TLS_AES_128_GCM_SHA256";
 
 /// A certificate for the proxies.

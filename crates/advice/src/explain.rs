@@ -1,6 +1,6 @@
-//! Explains which party would refuse a record of given sizes first, and why: the client, sizegate or the broker. If
-//! none would, it reports the memory that consumers need. `sizegate explain` and `POST /api/v1/explain` both show the
-//! result.
+//! Explains which party would refuse a record of given sizes first, and why: the client, sizegate
+//! or the broker. If none would, it reports the memory that consumers need. `sizegate explain` and
+//! `POST /api/v1/explain` both show the result.
 //!
 //! | Job | Modules |
 //! |---|---|
@@ -11,8 +11,8 @@
 //! | Read an error message | `diagnosis` |
 //! | Present the result | `answer`, `text` |
 //!
-//! Invariant: sizes are computed as Kafka computes them and are exact for the question asked. An unknown limit is
-//! reported as unknown, never as a pass.
+//! Invariant: sizes are computed as Kafka computes them and are exact for the question asked. An
+//! unknown limit is reported as unknown, never as a pass.
 
 mod answer;
 mod case;

@@ -1,10 +1,12 @@
 //! Finds cluster settings that conflict with each other or with the configuration.
 //!
-//! [`find`] runs the checks, which have one module per subject, and reports each cause once. [`acknowledge`] filters out accepted
-//! findings, and [`plan`](align::plan) computes the changes that align families. `check --cluster` and `align` print the results.
+//! [`find`] runs the checks, which have one module per subject, and reports each cause once.
+//! [`acknowledge`] filters out accepted findings, and [`plan`](align::plan) computes the changes
+//! that align families. `check --cluster` and `align` print the results.
 //!
-//! Invariant: every finding names its subject (topic, broker or rule), the values and their sources, the consequence
-//! and the fix. A setting that could not be read is never assumed to be correct.
+//! Invariant: every finding names its subject (topic, broker or rule), the values and their
+//! sources, the consequence and the fix. A setting that could not be read is never assumed to be
+//! correct.
 
 mod access;
 mod acknowledged;
@@ -178,7 +180,8 @@ impl<'a> Comparison<'a> {
         self.topic(name)?.batch_limit().map(LearnedBatchLimit::own)
     }
 
-    /// Returns the gap in a member's `max.decompressed.message.bytes`, and the value that closes it.
+    /// Returns the gap in a member's `max.decompressed.message.bytes`, and the value that closes
+    /// it.
     fn decompression_gap(
         &self,
         main: &str,
@@ -214,13 +217,14 @@ impl<'a> Comparison<'a> {
         own.batch_limit(self.learned(name))
     }
 
-    /// Returns whether a topic is a retry or dead-letter topic. No finding advises a size limit for one, because a refused dead
-    /// letter blocks its consumer.
+    /// Returns whether a topic is a retry or dead-letter topic. No finding advises a size limit for
+    /// one, because a refused dead letter blocks its consumer.
     fn is_member(&self, name: &str) -> bool {
         self.policy.families().of_member(name).next().is_some()
     }
 
-    /// Returns the batch limit that a topic needs as a family member; `None` if it is not a retry or dead-letter topic.
+    /// Returns the batch limit that a topic needs as a family member; `None` if it is not a retry
+    /// or dead-letter topic.
     pub(crate) fn needed_by_families(&self, name: &str) -> Option<u64> {
         let families = self.policy.families();
         let needs = families
@@ -229,8 +233,8 @@ impl<'a> Comparison<'a> {
         needs.max()
     }
 
-    /// Returns the batch limit that a member needs for its main topic's records; `None` if the main topic's limit is
-    /// unknown.
+    /// Returns the batch limit that a member needs for its main topic's records; `None` if the main
+    /// topic's limit is unknown.
     pub(crate) fn needed_of_member(&self, main: &str, member: &str) -> Option<u64> {
         let limit = self.accepted_batch_limit(main)?.value;
         let largest = self.policy.largest_failed_batch(main, member);

@@ -5,9 +5,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::{Duration, Instant};
 
-/// An optional `Instant`, stored as one more than the nanoseconds since the clock started, or 0 for `None`.
+/// An optional `Instant`, stored as one more than the nanoseconds since the clock started, or 0 for
+/// `None`.
 ///
-/// Stores release and loads acquire, so a reader of an instant also sees everything that was stored before it.
+/// Stores release and loads acquire, so a reader of an instant also sees everything that was stored
+/// before it.
 #[derive(Debug, Default)]
 pub(crate) struct AtomicInstant(AtomicU64);
 

@@ -1,6 +1,7 @@
 //! Reads Tokio's clock, which is the system's monotonic clock unless a test has paused it.
 //!
-//! Use these functions instead of [`Instant::now`] and [`Instant::elapsed`], so that the code also runs in simulated time.
+//! Use these functions instead of [`Instant::now`] and [`Instant::elapsed`], so that the code also
+//! runs in simulated time.
 
 use std::time::{Duration, Instant};
 

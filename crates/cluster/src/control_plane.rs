@@ -1,4 +1,5 @@
-//! The state that the control plane's tasks share: the metadata cache, the status, and the means to reach a broker.
+//! The state that the control plane's tasks share: the metadata cache, the status, and the means to
+//! reach a broker.
 
 pub(crate) mod bootstrap_probe;
 pub(crate) mod degradation;
@@ -151,7 +152,8 @@ impl ControlPlane {
         })
     }
 
-    /// Returns the cause of a failed refresh, if it affects only the control plane and not the clients.
+    /// Returns the cause of a failed refresh, if it affects only the control plane and not the
+    /// clients.
     pub(crate) fn degradation_cause(&self, error: &CallError) -> Option<DegradationCause> {
         match error {
             CallError::Every(errors) => {
@@ -173,11 +175,11 @@ impl ControlPlane {
         }
     }
 
-    /// Races `attempt`, which must end with a Metadata request, over `candidates`. The winner becomes the last good
-    /// address, and the candidates before it are demoted.
+    /// Races `attempt`, which must end with a Metadata request, over `candidates`. The winner
+    /// becomes the last good address, and the candidates before it are demoted.
     ///
-    /// An answer to ApiVersions proves little: a controller, a listener that requires a login, and a broker whose request
-    /// handlers hang all send one.
+    /// An answer to ApiVersions proves little: a controller, a listener that requires a login, and
+    /// a broker whose request handlers hang all send one.
     pub(crate) async fn find_serving<T, F>(
         &self,
         candidates: Vec<HostPort>,
@@ -190,7 +192,8 @@ impl ControlPlane {
         let needs_login = &AtomicBool::new(false);
         let bootstrap_servers = self.bootstrap_servers(Source::ControlPlane);
         let attempts = race(candidates.clone(), |to| {
-            // A cluster that requires a login would otherwise count a failed one on every broker, every few seconds.
+            // A cluster that requires a login would otherwise count a failed one on every broker,
+            // every few seconds.
             let is_skipped = needs_login.load(Relaxed) && !bootstrap_servers.contains(&to);
             let started = if is_skipped {
                 None
@@ -211,7 +214,8 @@ impl ControlPlane {
                 for loser in candidates.iter().take_while(|to| **to != winner) {
                     ranking.demote(loser);
                 }
-                // A broker that was promoted during the race stays first, because the winner's metadata may be stale.
+                // A broker that was promoted during the race stays first, because the winner's
+                // metadata may be stale.
                 if ranking.promotions() == promotions {
                     ranking.confirm(&winner);
                 }
@@ -221,8 +225,8 @@ impl ControlPlane {
         }
     }
 
-    /// Opens a link to whichever of [`ControlPlane::candidates`] serves Metadata for this replica's cluster first. The
-    /// error lists why each one failed.
+    /// Opens a link to whichever of [`ControlPlane::candidates`] serves Metadata for this replica's
+    /// cluster first. The error lists why each one failed.
     pub(crate) async fn open_any(&self, deadline: tokio::time::Instant) -> Result<Link, CallError> {
         self.open_best(self.candidates(Source::ControlPlane), deadline)
             .await
@@ -244,7 +248,8 @@ impl ControlPlane {
         Ok(link)
     }
 
-    /// Opens a link, and checks that its server answers Metadata for the cluster that this replica serves.
+    /// Opens a link, and checks that its server answers Metadata for the cluster that this replica
+    /// serves.
     pub(crate) async fn open_verified(
         &self,
         to: HostPort,
@@ -257,8 +262,8 @@ impl ControlPlane {
         Ok(link.with_generation(generation))
     }
 
-    /// Like [`ControlPlane::open_any`], but fails immediately while logins are known to fail. Only the refresh keeps
-    /// trying, so that neither clients nor brokers pay for further attempts.
+    /// Like [`ControlPlane::open_any`], but fails immediately while logins are known to fail. Only
+    /// the refresh keeps trying, so that neither clients nor brokers pay for further attempts.
     pub(crate) async fn open_unless_degraded(
         &self,
         deadline: tokio::time::Instant,
@@ -269,8 +274,8 @@ impl ControlPlane {
         }
     }
 
-    /// Records that a broker served a new connection of the control plane. If the control plane has no listener and no
-    /// credentials of its own, the broker would have served any client.
+    /// Records that a broker served a new connection of the control plane. If the control plane has
+    /// no listener and no credentials of its own, the broker would have served any client.
     pub(crate) fn served(&self, address: &HostPort, metadata: &Metadata) {
         self.ranking(Source::ControlPlane).confirm(address);
         if self.connects_like_clients && self.sasl.load().is_none() {
@@ -315,13 +320,15 @@ impl ControlPlane {
         }
     }
 
-    /// Returns the lookup queue for a broker: its own if the broker is known, otherwise `None`, which uses any broker.
+    /// Returns the lookup queue for a broker: its own if the broker is known, otherwise `None`,
+    /// which uses any broker.
     pub(crate) fn queue_for(&self, node_id: Option<i32>) -> Option<i32> {
         node_id.filter(|id| self.registry.node(*id).is_some())
     }
 
-    /// Answers a lookup from the cache, if possible. With `since`, only this broker's own answer from that time or
-    /// later counts. Without it, any known entry counts, and so does a recent negative answer.
+    /// Answers a lookup from the cache, if possible. With `since`, only this broker's own answer
+    /// from that time or later counts. Without it, any known entry counts, and so does a recent
+    /// negative answer.
     pub(crate) fn cached_answer(
         &self,
         node_id: Option<i32>,

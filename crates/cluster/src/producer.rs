@@ -1,12 +1,15 @@
-//! A producer for sizegate's own records. It runs on the control plane's thread and uses its credentials.
+//! A producer for sizegate's own records. It runs on the control plane's thread and uses its
+//! credentials.
 //!
-//! Each record is acknowledged by all in-sync replicas (`acks=all`) and stored once, in the order in which it was
-//! offered to its partition (idempotence, KIP-98, where the broker supports it). Each topic and each of its partitions has
-//! a task, and each task has at most one request in flight.
+//! Each record is acknowledged by all in-sync replicas (`acks=all`) and stored once, in the order
+//! in which it was offered to its partition (idempotence, KIP-98, where the broker supports it).
+//! Each topic and each of its partitions has a task, and each task has at most one request in
+//! flight.
 //!
-//! Invariant: a writer never waits for buffer space. A record that does not fit is refused immediately. Every accepted
-//! record gets exactly one outcome, at most [`DELIVERY_TIMEOUT`] plus one request after it was offered. A record is
-//! written only to the cluster that the replica served when it was offered.
+//! Invariant: a writer never waits for buffer space. A record that does not fit is refused
+//! immediately. Every accepted record gets exactly one outcome, at most [`DELIVERY_TIMEOUT`] plus
+//! one request after it was offered. A record is written only to the cluster that the replica
+//! served when it was offered.
 
 mod attempt;
 mod encode;
@@ -31,8 +34,8 @@ use crate::control_plane::ControlPlane;
 use crate::control_plane::identity::ClusterIdentity;
 use crate::generation::Generation;
 
-/// A producer with its own buffer, so that one whose writes fail cannot use up another's space. Clones share the
-/// buffer.
+/// A producer with its own buffer, so that one whose writes fail cannot use up another's space.
+/// Clones share the buffer.
 #[derive(Debug, Clone)]
 pub struct Producer {
     queue: mpsc::UnboundedSender<QueuedRecord>,
@@ -69,8 +72,8 @@ impl Producer {
         }
     }
 
-    /// Returns a clone whose writes fail once the replica has moved to another cluster. Use it for work that may outlive
-    /// the session that started it.
+    /// Returns a clone whose writes fail once the replica has moved to another cluster. Use it for
+    /// work that may outlive the session that started it.
     pub fn for_current_cluster(&self) -> Self {
         Self {
             generation: Some(self.identity.generation()),
@@ -78,13 +81,15 @@ impl Producer {
         }
     }
 
-    /// Returns whether this is the result of [`Producer::for_current_cluster`], and the replica has moved since.
+    /// Returns whether this is the result of [`Producer::for_current_cluster`], and the replica has
+    /// moved since.
     pub fn is_obsolete(&self) -> bool {
         self.generation
             .is_some_and(|generation| generation != self.identity.generation())
     }
 
-    /// Writes a record and waits until all in-sync replicas have it. Does not wait for buffer space.
+    /// Writes a record and waits until all in-sync replicas have it. Does not wait for buffer
+    /// space.
     ///
     /// # Errors
     /// The record was not written, or it is unknown whether it was.
@@ -108,8 +113,9 @@ impl Producer {
         PendingWrite(outcome).wait().await
     }
 
-    /// Accepts a complete magic 2 batch, which is written as it is, except for its producer id and sequence. Batches with
-    /// the same `lane` go to the same partition, in the order in which they were offered.
+    /// Accepts a complete magic 2 batch, which is written as it is, except for its producer id and
+    /// sequence. Batches with the same `lane` go to the same partition, in the order in which they
+    /// were offered.
     ///
     /// # Errors
     /// As [`Producer::offer`].
@@ -122,8 +128,8 @@ impl Producer {
         self.offer_pieces(topic, lane, vec![batch], DELIVERY_TIMEOUT)
     }
 
-    /// Like [`Producer::offer_batch`], for a batch in pieces, of which the first has the whole header. A failed write is
-    /// retried for `retry_time`.
+    /// Like [`Producer::offer_batch`], for a batch in pieces, of which the first has the whole
+    /// header. A failed write is retried for `retry_time`.
     ///
     /// # Errors
     /// As [`Producer::offer`].
@@ -162,7 +168,8 @@ impl Producer {
         Ok(PendingWrite(outcome))
     }
 
-    /// Accepts a record like [`Producer::offer`], and calls `then` with the outcome on the control plane's thread.
+    /// Accepts a record like [`Producer::offer`], and calls `then` with the outcome on the control
+    /// plane's thread.
     ///
     /// # Errors
     /// As [`Producer::offer`]; `then` is not called.

@@ -12,20 +12,24 @@ use crate::handle::Cluster;
 use crate::producer;
 
 impl Cluster {
-    /// Checks the brokers and the bootstrap servers periodically. `connector` is the one that sessions use. Never returns.
+    /// Checks the brokers and the bootstrap servers periodically. `connector` is the one that
+    /// sessions use. Never returns.
     pub async fn watch_health(&self, connector: &Connector) {
         let control_plane = &self.0.control_plane;
-        // These futures are large, and an unoptimised build copies each enclosing future on the thread's stack.
+        // These futures are large, and an unoptimised build copies each enclosing future on the
+        // thread's stack.
         tokio::join!(
             Box::pin(health::run(control_plane, connector)),
             Box::pin(bootstrap_probe::run(control_plane, connector))
         );
     }
 
-    /// Polls the cluster and serves lookups until `shutdown`. Call it once; lookups wait until it runs.
+    /// Polls the cluster and serves lookups until `shutdown`. Call it once; lookups wait until it
+    /// runs.
     ///
-    /// If Kafka is down, the failure is logged once and retried with backoff (0.2 to 5 s, with jitter). Decoding a
-    /// large cluster's responses blocks for tens of milliseconds, so run this on a thread that serves no clients.
+    /// If Kafka is down, the failure is logged once and retried with backoff (0.2 to 5 s, with
+    /// jitter). Decoding a large cluster's responses blocks for tens of milliseconds, so run this
+    /// on a thread that serves no clients.
     pub async fn run(&self, shutdown: CancellationToken) {
         let queues = self.0.queues.lock().take();
         let Some(mut queues) = queues else {
@@ -33,7 +37,8 @@ impl Cluster {
             return;
         };
         let control_plane = &self.0.control_plane;
-        // The tasks start again after each move. That closes their links, and discards their leaders and producer ids.
+        // The tasks start again after each move. That closes their links, and discards their
+        // leaders and producer ids.
         loop {
             let generation = control_plane.identity.generation();
             let work = async {

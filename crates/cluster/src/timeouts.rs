@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-/// The timeout of an on-demand lookup, including the connection: a busy broker takes seconds to accept a first
-/// connection with SASL. A client that waits for the lookup allows its request 30 s (`request.timeout.ms`).
+/// The timeout of an on-demand lookup, including the connection: a busy broker takes seconds to
+/// accept a first connection with SASL. A client that waits for the lookup allows its request 30 s
+/// (`request.timeout.ms`).
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for finding a broker that responds.

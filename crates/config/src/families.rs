@@ -1,8 +1,8 @@
-//! Groups topics into families: a main topic with its retry and dead-letter topics. Families are declared in the
-//! configuration or detected from conventional names.
+//! Groups topics into families: a main topic with its retry and dead-letter topics. Families are
+//! declared in the configuration or detected from conventional names.
 //!
-//! Invariant: main topics and members exist, no topic is a member of its own family, and a detected member never
-//! affects another topic's limit.
+//! Invariant: main topics and members exist, no topic is a member of its own family, and a detected
+//! member never affects another topic's limit.
 
 mod cycles;
 mod declared_members;
@@ -75,8 +75,8 @@ pub struct Family {
     pub alignment: Alignment,
     /// Members that the configuration names exactly and that do not exist.
     pub absent: Vec<String>,
-    /// The largest record that the producer of the members accepts, by its own estimate. `None` means that it is known
-    /// to be large enough.
+    /// The largest record that the producer of the members accepts, by its own estimate. `None`
+    /// means that it is known to be large enough.
     pub writer_max_bytes: Option<u64>,
 }
 
@@ -103,9 +103,9 @@ pub struct Families {
 }
 
 impl Families {
-    /// Groups `topics` into the declared families and, with `detect_by_name`, into detected ones. The caller must leave
-    /// out internal topics, which could otherwise be detected by their names. A reserved topic joins a family only if a
-    /// declaration names it without wildcards.
+    /// Groups `topics` into the declared families and, with `detect_by_name`, into detected ones.
+    /// The caller must leave out internal topics, which could otherwise be detected by their names.
+    /// A reserved topic joins a family only if a declaration names it without wildcards.
     pub(crate) fn among<'a, 'c>(
         declared: impl IntoIterator<Item = DeclaredFamily<'c>>,
         detect_by_name: bool,
@@ -184,7 +184,8 @@ impl Families {
         has_member
     }
 
-    /// Returns the topics of every family that is connected to `topic`, directly or through shared topics.
+    /// Returns the topics of every family that is connected to `topic`, directly or through shared
+    /// topics.
     pub fn relatives(&self, topic: &str) -> Vec<Arc<str>> {
         let mut found = BTreeSet::new();
         let mut unvisited = vec![topic];
@@ -208,7 +209,8 @@ impl Families {
             .any(|family| family.enforced().next().is_some())
     }
 
-    /// Returns the bytes that a member needs in addition to its main topic's limits (`families.headroom`).
+    /// Returns the bytes that a member needs in addition to its main topic's limits
+    /// (`families.headroom`).
     pub const fn headroom_bytes(&self) -> u64 {
         self.headroom_bytes
     }
@@ -226,7 +228,8 @@ impl Family {
     }
 }
 
-/// Lists the topics that declarations name exactly, with `{main}` replaced by each named main topic of its own entry.
+/// Lists the topics that declarations name exactly, with `{main}` replaced by each named main topic
+/// of its own entry.
 pub(crate) fn named_topics<'c>(
     declared: impl Iterator<Item = DeclaredFamily<'c>> + Clone,
 ) -> Vec<Arc<str>> {
@@ -275,8 +278,8 @@ pub(crate) fn first_declaring<'c>(
 /// The direct members of each main topic of one declaration.
 type MembersByMain<'a> = BTreeMap<&'a Arc<str>, BTreeMap<&'a Arc<str>, MemberKind>>;
 
-/// Resolves one declaration. A topic that matches the main pattern but is also a member under the same declaration is
-/// not a main topic: its own members join the family that it belongs to.
+/// Resolves one declaration. A topic that matches the main pattern but is also a member under the
+/// same declaration is not a main topic: its own members join the family that it belongs to.
 fn configured(
     entry: &DeclaredFamily<'_>,
     topics: &TopicIndex<'_>,
@@ -371,7 +374,8 @@ fn descendants<'a>(
     found
 }
 
-/// Adds the topics whose names mark them as members, except those that the configuration already covers.
+/// Adds the topics whose names mark them as members, except those that the configuration already
+/// covers.
 fn detect(
     topics: &TopicIndex<'_>,
     is_reserved: &dyn Fn(&str) -> bool,

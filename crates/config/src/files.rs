@@ -11,8 +11,8 @@ use std::path::Path;
 
 use self::redact::{may_be_secret, quoted_path};
 
-/// Ten thousand rules take one to two MB, and a system's CA bundle 200 kB. The bound stops a path such as
-/// `/dev/urandom` from exhausting memory.
+/// Ten thousand rules take one to two MB, and a system's CA bundle 200 kB. The bound stops a path
+/// such as `/dev/urandom` from exhausting memory.
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Reads a whole file of at most [`MAX_FILE_BYTES`].
@@ -57,7 +57,8 @@ pub struct DecodedText {
     pub has_invalid_bytes: bool,
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark (Windows PowerShell's `>` writes that). The mark is dropped.
+/// Decodes UTF-8, or UTF-16 with a byte order mark (Windows PowerShell's `>` writes that). The mark
+/// is dropped.
 pub fn decode_text(bytes: &[u8]) -> DecodedText {
     let (text, _, has_invalid_bytes) = encoding_rs::UTF_8.decode(bytes);
     DecodedText {
@@ -66,7 +67,8 @@ pub fn decode_text(bytes: &[u8]) -> DecodedText {
     }
 }
 
-/// Returns the number of the first line that is not UTF-8. Binary files and UTF-16 have zero bytes, and no such lines.
+/// Returns the number of the first line that is not UTF-8. Binary files and UTF-16 have zero bytes,
+/// and no such lines.
 pub(crate) fn first_invalid_line(bytes: &[u8]) -> Option<usize> {
     if bytes.contains(&0) {
         return None;

@@ -1,7 +1,8 @@
-//! Collects a configuration's mistakes. Each is one line with the location, the key and the allowed values.
+//! Collects a configuration's mistakes. Each is one line with the location, the key and the allowed
+//! values.
 //!
-//! Invariant: no message contains a secret, and an invalid value is shown as it was written, before `${VAR}` is
-//! replaced.
+//! Invariant: no message contains a secret, and an invalid value is shown as it was written, before
+//! `${VAR}` is replaced.
 
 pub(crate) mod kafka_keys;
 pub(crate) mod suggestions;
@@ -20,9 +21,11 @@ const MAX_MISTAKES: usize = 50;
 /// One mistake in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mistake {
-    /// `file:line`, an environment variable or a command-line flag; empty where nothing was written.
+    /// `file:line`, an environment variable or a command-line flag; empty where nothing was
+    /// written.
     pub place: String,
-    /// The dotted path of the key, such as `rules[0].limits.batch_bytes`; empty for the file as a whole.
+    /// The dotted path of the key, such as `rules[0].limits.batch_bytes`; empty for the file as a
+    /// whole.
     pub key: String,
     /// The problem and the allowed values.
     pub text: String,
@@ -96,7 +99,8 @@ impl Report {
         }
     }
 
-    /// Returns the locations of the keys outside of lists. They are few, however large the configuration is.
+    /// Returns the locations of the keys outside of lists. They are few, however large the
+    /// configuration is.
     pub(crate) fn locations_outside_lists(&self) -> BTreeMap<String, String> {
         let outside = self.locations.iter().filter(|(key, _)| !key.contains('['));
         outside
@@ -116,7 +120,8 @@ impl Report {
         mem::take(&mut self.watched)
     }
 
-    /// Records something that is valid by itself but probably the cause of any mistake that is found.
+    /// Records something that is valid by itself but probably the cause of any mistake that is
+    /// found.
     pub(crate) fn set_probable_cause(&mut self, place: String, text: &'static str) {
         self.probable_cause = Some((place, text));
     }
@@ -131,7 +136,8 @@ impl Report {
         collect_locations(&mut self.locations, String::new(), root);
     }
 
-    /// Adds a mistake about `key`, at its location or at that of the section from which it is missing.
+    /// Adds a mistake about `key`, at its location or at that of the section from which it is
+    /// missing.
     pub(crate) fn add(&mut self, key: &str, text: impl Into<String>) {
         let place = self.location_of(key);
         self.add_at(place, key, text);
@@ -150,7 +156,8 @@ impl Report {
         });
     }
 
-    /// Records that an unknown key is probably a misspelling of `key`, so that `key` is not also reported as missing.
+    /// Records that an unknown key is probably a misspelling of `key`, so that `key` is not also
+    /// reported as missing.
     pub(crate) fn mark_misspelt(&mut self, key: String) {
         self.misspelt_keys.push(key);
     }
@@ -162,9 +169,9 @@ impl Report {
         }
     }
 
-    /// Reports a contradiction among the keys `involved`. The mistake names the first key and has the location of the
-    /// first that was written. Nothing is reported if one of the keys is already invalid, because it then holds a
-    /// default that the user did not choose.
+    /// Reports a contradiction among the keys `involved`. The mistake names the first key and has
+    /// the location of the first that was written. Nothing is reported if one of the keys is
+    /// already invalid, because it then holds a default that the user did not choose.
     pub(crate) fn contradiction(&mut self, involved: &[&str], text: impl Into<String>) {
         let Some(first) = involved.first() else {
             return;
@@ -181,7 +188,8 @@ impl Report {
     /// Returns the location of `key` or of the nearest enclosing section.
     pub(crate) fn location_of(&self, key: &str) -> String {
         let mut key = key;
-        // A section that only the environment sets has no location of its own, so use that of its first key.
+        // A section that only the environment sets has no location of its own, so use that of its
+        // first key.
         if !self.locations.contains_key(key)
             && let Some((_, place)) = self
                 .locations

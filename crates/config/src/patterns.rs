@@ -1,7 +1,8 @@
 //! Patterns for topic and client names: exact, glob or `/regex/`.
 //!
-//! In a glob, `*` matches any sequence and `?` one character; everything else is literal. Client ids and user names may
-//! contain any character, so only topic patterns are checked for illegal ones.
+//! In a glob, `*` matches any sequence and `?` one character; everything else is literal. Client
+//! ids and user names may contain any character, so only topic patterns are checked for illegal
+//! ones.
 
 use globset::{Glob, GlobBuilder, GlobMatcher};
 use regex::Regex;
@@ -32,16 +33,16 @@ pub enum NamePattern {
     Regex(String),
 }
 
-/// The maximum length of a client pattern. Kafka allows client ids of 32,767 bytes, but a pattern longer than this is a
-/// mistake.
+/// The maximum length of a client pattern. Kafka allows client ids of 32,767 bytes, but a pattern
+/// longer than this is a mistake.
 const MAX_CLIENT_PATTERN_BYTES: usize = 256;
 
 /// The characters that are special in a glob.
 pub(crate) const WILDCARDS: [char; 2] = ['*', '?'];
 
 impl TopicPattern {
-    /// Returns an equivalent regular expression, anchored at both ends. Only the pattern of a family member may contain
-    /// [`MAIN`]; pass the main topic's name as `main` to replace it.
+    /// Returns an equivalent regular expression, anchored at both ends. Only the pattern of a
+    /// family member may contain [`MAIN`]; pass the main topic's name as `main` to replace it.
     pub fn to_regex(&self, main: Option<&str>) -> String {
         let with_main = |text: &str| match main {
             Some(main) => text.replace(&regex::escape(MAIN), &regex::escape(main)),
@@ -68,14 +69,15 @@ impl TopicPattern {
         }
     }
 
-    /// Returns whether the pattern matches `topic`. Each call compiles the pattern, so use this only in commands, never
-    /// on a path that a peer can trigger. To test many topics, use [`TopicPattern::compile`].
+    /// Returns whether the pattern matches `topic`. Each call compiles the pattern, so use this
+    /// only in commands, never on a path that a peer can trigger. To test many topics, use
+    /// [`TopicPattern::compile`].
     pub fn matches(&self, topic: &str) -> bool {
         self.compile().matches(topic)
     }
 
-    /// Compiles the pattern for repeated matching. An invalid pattern, which no loaded configuration contains, matches
-    /// nothing.
+    /// Compiles the pattern for repeated matching. An invalid pattern, which no loaded
+    /// configuration contains, matches nothing.
     pub fn compile(&self) -> TopicMatcher<'_> {
         let compiled = match self {
             Self::Exact(name) => Some(Compiled::Exact(name)),
@@ -203,8 +205,8 @@ fn is_glob(text: &str) -> bool {
 
 /// Rewrites a regex-escaped glob as an anchored regular expression.
 ///
-/// `globset` cannot do this: its expressions match bytes, so `?` would not match a non-ASCII character of a client id,
-/// and [`Regex`] does not accept them.
+/// `globset` cannot do this: its expressions match bytes, so `?` would not match a non-ASCII
+/// character of a client id, and [`Regex`] does not accept them.
 fn glob_regex(escaped: &str) -> String {
     format!("^{}$", escaped.replace(r"\*", ".*").replace(r"\?", "."))
 }
@@ -229,8 +231,9 @@ fn last_line(error: &str) -> String {
         .to_owned()
 }
 
-/// Parses a topic glob, disabling the syntax that `globset` has beyond `*` and `?`: classes, alternatives, backslash
-/// escapes and `**` next to a slash. `?` matches one byte, which is one character because topic names are ASCII.
+/// Parses a topic glob, disabling the syntax that `globset` has beyond `*` and `?`: classes,
+/// alternatives, backslash escapes and `**` next to a slash. `?` matches one byte, which is one
+/// character because topic names are ASCII.
 pub(crate) fn parse_glob(glob: &str) -> Result<Glob, globset::Error> {
     let mut escaped = String::with_capacity(glob.len());
     for c in glob.chars() {
@@ -259,7 +262,8 @@ mod tests {
         TopicPattern::Glob(glob.to_owned()).matches(name)
     }
 
-    /// Matches a glob by naive recursion, over bytes or characters. This is the reference implementation.
+    /// Matches a glob by naive recursion, over bytes or characters. This is the reference
+    /// implementation.
     fn reference<T: Copy + PartialEq + From<u8>>(glob: &[T], name: &[T]) -> bool {
         match (glob, name) {
             ([], _) => name.is_empty(),
@@ -306,7 +310,8 @@ mod tests {
         }
     }
 
-    /// Pairs of a glob fragment and a name fragment. Most pairs match, so that many generated names match their glob.
+    /// Pairs of a glob fragment and a name fragment. Most pairs match, so that many generated names
+    /// match their glob.
     #[rustfmt::skip]
     const PARTS: [(&str, &str); 22] = [
         ("*", ""), ("*", "a"), ("*", "/b."), ("**", ""), ("**", "a/"), ("?", "a"), ("?", "/"), ("?", "é"), ("?", ""),

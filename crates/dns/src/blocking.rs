@@ -1,11 +1,13 @@
-//! Runs blocking calls, such as the system's resolver and reads of files, away from a runtime's thread.
+//! Runs blocking calls, such as the system's resolver and reads of files, away from a runtime's
+//! thread.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs `work` on a blocking thread of the current runtime.
 ///
-/// Tasks that must never end use this instead of `spawn_blocking` and `tokio::fs`, which panic if no thread can be started.
+/// Tasks that must never end use this instead of `spawn_blocking` and `tokio::fs`, which panic if
+/// no thread can be started.
 ///
 /// # Errors
 /// No thread can be started, `work` has panicked, or the runtime is shutting down.

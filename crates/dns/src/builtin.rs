@@ -15,14 +15,14 @@ use hickory_resolver::{Hosts, Resolver, TokioResolver};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-/// The time that a name server has before the next one is also asked. The C library waits 5 s for each search domain,
-/// which would exceed the 8 s allowed for connecting to a broker.
+/// The time that a name server has before the next one is also asked. The C library waits 5 s for
+/// each search domain, which would exceed the 8 s allowed for connecting to a broker.
 const HEAD_START: Duration = Duration::from_secs(1);
 /// The `options` of `resolv.conf` that apply.
 const SUPPORTED_OPTIONS: [&str; 4] = ["ndots:", "timeout:", "attempts:", "edns0"];
 
-/// Resolves `host` with these files. They are read on a blocking thread, because the caller serves clients and a container
-/// mounts them from a disk that can hang.
+/// Resolves `host` with these files. They are read on a blocking thread, because the caller serves
+/// clients and a container mounts them from a disk that can hang.
 pub(super) async fn lookup_in_files(
     host: &str,
     hosts_file: &str,
@@ -34,7 +34,8 @@ pub(super) async fn lookup_in_files(
     lookup(host, &hosts, &resolv_conf, 53).await
 }
 
-/// Resolves `host` with the given contents of `/etc/hosts` and `/etc/resolv.conf`. IPv4 addresses come first.
+/// Resolves `host` with the given contents of `/etc/hosts` and `/etc/resolv.conf`. IPv4 addresses
+/// come first.
 async fn lookup(
     host: &str,
     hosts: &[u8],
@@ -77,7 +78,8 @@ async fn lookup(
     // The servers may know different names, so a later one is asked only if the earlier ones fail.
     options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
     options.num_concurrent_reqs = 1;
-    // Hickory moves on after SERVFAIL, but not after REFUSED or a timeout. Each server therefore heads its own resolver.
+    // Hickory moves on after SERVFAIL, but not after REFUSED or a timeout. Each server therefore
+    // heads its own resolver.
     let resolvers = (0..servers.len()).map(|first| {
         let servers = servers.iter().skip(first).cloned().collect();
         let config = ResolverConfig::from_parts(None, Vec::new(), servers);
@@ -109,7 +111,8 @@ fn search_names<'a>(
     names
 }
 
-/// Returns the addresses of the first name that has any, or `None` if the server says of every name that it has none.
+/// Returns the addresses of the first name that has any, or `None` if the server says of every name
+/// that it has none.
 async fn search(resolver: TokioResolver, names: Vec<Name>) -> io::Result<Option<Vec<IpAddr>>> {
     let mut result = Ok(None);
     for name in names {
@@ -122,10 +125,11 @@ async fn search(resolver: TokioResolver, names: Vec<Name>) -> io::Result<Option<
     result
 }
 
-/// Starts each resolver when the previous one has failed or used its head start, and returns the first addresses.
+/// Starts each resolver when the previous one has failed or used its head start, and returns the
+/// first addresses.
 ///
-/// Once a server reports that the name does not exist, no further one is asked. Those already asked may still know the
-/// name, so they get the rest of `server_timeout`.
+/// Once a server reports that the name does not exist, no further one is asked. Those already asked
+/// may still know the name, so they get the rest of `server_timeout`.
 async fn first_answer(
     names: &[Name],
     mut resolvers: impl Iterator<Item = io::Result<TokioResolver>>,
@@ -155,7 +159,8 @@ async fn first_answer(
     })
 }
 
-/// Removes the settings that Hickory would reject or warn about on every lookup, such as a malformed search domain.
+/// Removes the settings that Hickory would reject or warn about on every lookup, such as a
+/// malformed search domain.
 fn supported_settings(resolv_conf: &str) -> String {
     let lines = resolv_conf.lines().filter_map(|line| {
         let mut words = line.split(['#', ';']).next()?.split_whitespace();
@@ -223,7 +228,8 @@ mod tests {
     enum Server {
         /// A server that resolves the n-th of these names to 10.0.0.n.
         Knows(&'static [&'static str]),
-        /// A server that resolves names like `Knows`, but responds only after `HEAD_START` has elapsed.
+        /// A server that resolves names like `Knows`, but responds only after `HEAD_START` has
+        /// elapsed.
         Slow(&'static [&'static str]),
         Fails(ResponseCode),
         /// A server that returns `REFUSED` for these names and `NXDOMAIN` for all others.
@@ -266,7 +272,8 @@ mod tests {
         }
     }
 
-    /// Starts the servers at 127.0.0.1, 127.0.0.2 and so on. Returns the port, which is the same for all of them.
+    /// Starts the servers at 127.0.0.1, 127.0.0.2 and so on. Returns the port, which is the same
+    /// for all of them.
     async fn name_servers(servers: &[Server]) -> u16 {
         let mut port = 0;
         for (n, server) in (1..).zip(servers) {
@@ -283,7 +290,8 @@ mod tests {
         name_servers(&[Knows(names)]).await
     }
 
-    /// Resolves `kafka.prod` with three search domains configured. Panics if that takes longer than the connect timeout.
+    /// Resolves `kafka.prod` with three search domains configured. Panics if that takes longer than
+    /// the connect timeout.
     async fn resolved_by(servers: &[Server], options: &str) -> String {
         let port = name_servers(servers).await;
         let others = (2..=servers.len()).map(|n| format!("nameserver 127.0.0.{n}\n"));
@@ -411,7 +419,8 @@ mod tests {
         let fifo = dir.path().join("hosts").display().to_string();
         let made = std::process::Command::new("mkfifo").arg(&fifo).status();
         assert!(made.unwrap().success());
-        // The read completes only after the write. Both run on this thread, so a blocking read would deadlock.
+        // The read completes only after the write. Both run on this thread, so a blocking read
+        // would deadlock.
         let (found, written) = tokio::join!(
             biased;
             lookup_in_files("kafka", &fifo, "/dev/null"),

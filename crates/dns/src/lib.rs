@@ -1,7 +1,8 @@
 //! Host name resolution. Every connection that sizegate opens resolves its name here.
 //!
-//! A statically linked glibc loads the NSS modules of the host, and crashes if they were built for another version. The static
-//! binary therefore has its own resolver. Other builds use the system's.
+//! A statically linked glibc loads the NSS modules of the host, and crashes if they were built for
+//! another version. The static binary therefore has its own resolver. Other builds use the
+//! system's.
 
 #![cfg_attr(
     test,

@@ -23,10 +23,12 @@ use crate::tls::TlsConfigError;
 use crate::tls::errors::{TlsPeer, tls_reason};
 use crate::tls::read_ahead::ReadAhead;
 
-/// The timeout for a PROXY protocol header or a TLS handshake, which bounds how long a silent peer can hold a connection slot.
+/// The timeout for a PROXY protocol header or a TLS handshake, which bounds how long a silent peer
+/// can hold a connection slot.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The settings for connections from clients. Clones are cheap, and [`Acceptor::reload`] applies to all of them.
+/// The settings for connections from clients. Clones are cheap, and [`Acceptor::reload`] applies to
+/// all of them.
 #[derive(Clone)]
 pub struct Acceptor {
     tls: Option<Arc<ArcSwap<ServerConfig>>>,
@@ -36,7 +38,8 @@ pub struct Acceptor {
 /// The reason why an accepted connection could not be set up.
 #[derive(Debug)]
 pub enum AcceptError {
-    /// The client used no TLS on a TLS port. The value is its protocol: `kafka`, `http`, `proxy_protocol` or `unknown`.
+    /// The client used no TLS on a TLS port. The value is its protocol: `kafka`, `http`,
+    /// `proxy_protocol` or `unknown`.
     Plaintext(&'static str),
     /// The TLS handshake failed for this reason.
     Tls(String),
@@ -45,7 +48,8 @@ pub enum AcceptError {
 }
 
 impl Acceptor {
-    /// Creates an acceptor, reading the PEM files of `listener.tls`. Without that section, streams are plain TCP.
+    /// Creates an acceptor, reading the PEM files of `listener.tls`. Without that section, streams
+    /// are plain TCP.
     pub fn new(tls: Option<&ServerTls>) -> Result<Self, TlsConfigError> {
         let tls = match tls {
             None => None,
@@ -64,7 +68,8 @@ impl Acceptor {
         self
     }
 
-    /// Reloads the PEM files for future connections. On an error, the previous files stay in effect.
+    /// Reloads the PEM files for future connections. On an error, the previous files stay in
+    /// effect.
     pub fn reload(&self, tls: Option<&ServerTls>) -> Result<(), TlsConfigError> {
         if let (Some(config), Some(tls)) = (&self.tls, tls) {
             config.store(tls::server(tls)?);
@@ -72,11 +77,12 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Consumes the PROXY protocol header of a trusted peer, if it sends one, and returns the client's address, if the
-    /// header has one. Call this before [`Acceptor::accept`]. The header of any other peer stays unread, and is
-    /// then refused as a foreign protocol.
+    /// Consumes the PROXY protocol header of a trusted peer, if it sends one, and returns the
+    /// client's address, if the header has one. Call this before [`Acceptor::accept`]. The header
+    /// of any other peer stays unread, and is then refused as a foreign protocol.
     ///
-    /// A peer may stay silent for as long as it could without this step: `idle_timeout`, or 10 s with TLS.
+    /// A peer may stay silent for as long as it could without this step: `idle_timeout`, or 10 s
+    /// with TLS.
     pub async fn read_proxy_header(
         &self,
         tcp: &mut TcpStream,

@@ -1,13 +1,14 @@
 //! Limits the requests that a command has in flight to what its peer and the network can handle.
 //!
-//! Concurrency is only an optimisation: any work that succeeds with one request at a time must also succeed here.
-//! A [`ConcurrencyLimit`] starts small, and doubles with each round of quick answers. A throttled answer halves it, and a
-//! timeout resets it to the minimum.
+//! Concurrency is only an optimisation: any work that succeeds with one request at a time must also
+//! succeed here. A [`ConcurrencyLimit`] starts small, and doubles with each round of quick answers.
+//! A throttled answer halves it, and a timeout resets it to the minimum.
 //!
 //! Invariants:
-//! * Requests are admitted in order. If none is in flight, the next one is admitted regardless of its size.
-//! * Once a request that ran alone has failed permanently, the limit is suspended until the peer answers again. Otherwise,
-//!   each waiting request would time out in turn.
+//! * Requests are admitted in order. If none is in flight, the next one is admitted regardless of
+//!   its size.
+//! * Once a request that ran alone has failed permanently, the limit is suspended until the peer
+//!   answers again. Otherwise, each waiting request would time out in turn.
 
 use std::time::Duration;
 
@@ -52,7 +53,8 @@ struct State {
     is_down: bool,
 }
 
-/// A request's share of a limit. Its holder must be polled, and must not wait for another permit of the same limit.
+/// A request's share of a limit. Its holder must be polled, and must not wait for another permit of
+/// the same limit.
 #[derive(Debug)]
 pub struct Permit<'a> {
     limit: &'a ConcurrencyLimit,
@@ -84,7 +86,8 @@ impl ConcurrencyLimit {
         self.state.lock().size
     }
 
-    /// Returns whether a request that ran alone has failed permanently, and none has been answered since.
+    /// Returns whether a request that ran alone has failed permanently, and none has been answered
+    /// since.
     pub fn is_down(&self) -> bool {
         self.state.lock().is_down
     }
@@ -125,8 +128,8 @@ impl ConcurrencyLimit {
 }
 
 impl Permit<'_> {
-    /// Returns whether less concurrency would not help this request: it ran alone, or another request that ran alone has
-    /// already failed permanently.
+    /// Returns whether less concurrency would not help this request: it ran alone, or another
+    /// request that ran alone has already failed permanently.
     pub fn is_conclusive(&self) -> bool {
         let state = self.limit.state.lock();
         state.is_down || self.number_if_alone == Some(state.admitted)
@@ -155,7 +158,8 @@ impl Permit<'_> {
         }
     }
 
-    /// Reports that the peer has throttled this request. Halves the amount that may be in flight, and admits nothing for `pause`.
+    /// Reports that the peer has throttled this request. Halves the amount that may be in flight,
+    /// and admits nothing for `pause`.
     pub fn throttled(&self, pause: Duration) {
         let mut state = self.limit.state.lock();
         state.size = (state.size.min(state.in_flight) / 2).max(self.limit.bounds.smallest);

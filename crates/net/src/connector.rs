@@ -21,13 +21,16 @@ use crate::tls::read_ahead::ReadAhead;
 use crate::tls::{BrokerTls, TlsConfigError};
 
 /// The timeout for name resolution and TCP together. The Java client allows a broker 10 s
-/// (`socket.connection.setup.timeout.ms`), and a client must see the proxy's failure before its own timeout.
+/// (`socket.connection.setup.timeout.ms`), and a client must see the proxy's failure before its own
+/// timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
-/// The timeout for the TLS handshake of a client's connection, which a broker delays when many clients connect at once.
-/// Without a proxy, librdkafka waits 30 s, and the Java client's setup timeout does not cover the handshake.
+/// The timeout for the TLS handshake of a client's connection, which a broker delays when many
+/// clients connect at once. Without a proxy, librdkafka waits 30 s, and the Java client's setup
+/// timeout does not cover the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A factory for connections to brokers. Clones are cheap, and [`Connector::reload`] applies to all of them.
+/// A factory for connections to brokers. Clones are cheap, and [`Connector::reload`] applies to all
+/// of them.
 #[derive(Clone)]
 pub struct Connector {
     tls: Option<Arc<ArcSwap<BrokerTls>>>,
@@ -62,8 +65,9 @@ impl Connector {
         })
     }
 
-    /// Creates the connector for sizegate's own connections: those of the control plane and of commands. It presents
-    /// the certificate of `cluster.admin.tls` if there is one, so it must never carry a client's traffic.
+    /// Creates the connector for sizegate's own connections: those of the control plane and of
+    /// commands. It presents the certificate of `cluster.admin.tls` if there is one, so it must
+    /// never carry a client's traffic.
     pub fn for_control_plane(config: &Config) -> Result<Self, TlsConfigError> {
         tls::check_control_plane(config)?;
         let mut connector = Self::new(&config.control_plane())?;
@@ -85,8 +89,8 @@ impl Connector {
         Self { own, ..self }
     }
 
-    /// Bounds the buffers of the connector's sockets. `None` leaves their size to the kernel. `may_widen` prepares them for
-    /// [`WideSlots`](crate::WideSlots).
+    /// Bounds the buffers of the connector's sockets. `None` leaves their size to the kernel.
+    /// `may_widen` prepares them for [`WideSlots`](crate::WideSlots).
     pub fn with_socket_buffer(self, bytes: Option<u64>, may_widen: bool) -> Self {
         Self {
             buffer: bytes.map(|bytes| ReceiveBuffer { bytes, may_widen }),
@@ -94,8 +98,9 @@ impl Connector {
         }
     }
 
-    /// Words the errors about the certificate of a peer that is not a broker. `subject` names that certificate, `ca` the source
-    /// of the trusted CAs, and `name_advice` the remedy for a certificate that is for another name.
+    /// Words the errors about the certificate of a peer that is not a broker. `subject` names that
+    /// certificate, `ca` the source of the trusted CAs, and `name_advice` the remedy for a
+    /// certificate that is for another name.
     pub fn with_peer_certificate(
         self,
         subject: &'static str,
@@ -127,7 +132,8 @@ impl Connector {
         advertised.mapped_by(&self.addresses)
     }
 
-    /// Reloads the PEM files for future connections. On an error, the previous files stay in effect.
+    /// Reloads the PEM files for future connections. On an error, the previous files stay in
+    /// effect.
     pub fn reload(&self, cluster: &Cluster) -> Result<(), TlsConfigError> {
         if let (Some(client), Some(tls)) = (&self.tls, &cluster.tls) {
             client.store(Arc::new(tls::client(tls)?));
@@ -135,8 +141,8 @@ impl Connector {
         Ok(())
     }
 
-    /// Connects to a broker within 8 s, and completes the TLS handshake within another 30 s. Errors name the broker and
-    /// the failed step.
+    /// Connects to a broker within 8 s, and completes the TLS handshake within another 30 s. Errors
+    /// name the broker and the failed step.
     pub async fn connect(&self, to: &HostPort) -> io::Result<Stream> {
         if self.own.is_loop(to) {
             let text = "connections to it loop back to this sizegate through another proxy";
@@ -145,13 +151,15 @@ impl Connector {
         self.open(to, Some(HANDSHAKE_TIMEOUT)).await
     }
 
-    /// Connects like [`Connector::connect`], even to an address that is known to loop back, in order to test whether it
-    /// still does. The 8 s include the handshake, so that the control plane has time to try another broker.
+    /// Connects like [`Connector::connect`], even to an address that is known to loop back, in
+    /// order to test whether it still does. The 8 s include the handshake, so that the control
+    /// plane has time to try another broker.
     pub async fn connect_ignoring_loops(&self, to: &HostPort) -> io::Result<Stream> {
         self.open(to, None).await
     }
 
-    /// Opens a connection. A handshake without a timeout of its own gets the remainder of [`CONNECT_TIMEOUT`].
+    /// Opens a connection. A handshake without a timeout of its own gets the remainder of
+    /// [`CONNECT_TIMEOUT`].
     async fn open(&self, to: &HostPort, handshake_timeout: Option<Duration>) -> io::Result<Stream> {
         let deadline = deadline_in(CONNECT_TIMEOUT);
         let reachable = self.reachable_address(to);
@@ -195,8 +203,8 @@ impl Connector {
     }
 }
 
-/// Explains a failed handshake. A plaintext Kafka listener reads a TLS hello as a request of 369 MB and closes the
-/// connection.
+/// Explains a failed handshake. A plaintext Kafka listener reads a TLS hello as a request of 369 MB
+/// and closes the connection.
 fn explain_handshake_error(error: io::Error, certificate_key: &str) -> io::Error {
     let error = explain_tls_error_with_key(error, TlsPeer::Broker, certificate_key);
     let kind = error.kind();
@@ -219,8 +227,8 @@ impl fmt::Debug for Connector {
     }
 }
 
-/// Tries each address of the host in turn, skipping the proxy's own. Each gets an equal share of the remaining time, so
-/// that one dead address does not starve the next.
+/// Tries each address of the host in turn, skipping the proxy's own. Each gets an equal share of
+/// the remaining time, so that one dead address does not starve the next.
 async fn connect_tcp(
     to: &HostPort,
     deadline: Instant,
@@ -230,7 +238,8 @@ async fn connect_tcp(
     if let Some(key) = own.key_of(to) {
         return Err(own_address_error(key));
     }
-    // A name is unknown while its pod is replaced, so callers treat a failed lookup like a host that is down.
+    // A name is unknown while its pod is replaced, so callers treat a failed lookup like a host
+    // that is down.
     let addresses: Vec<SocketAddr> = timeout_at(deadline, crate::lookup_host(&to.host, to.port))
         .await
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"))?

@@ -1,10 +1,12 @@
-//! Bounded HTTP requests: requests to an admin server for `check --ready`, `suggest`, `explain` and the admin server's
-//! requests to other replicas, and a request for the control plane's credentials.
+//! Bounded HTTP requests: requests to an admin server for `check --ready`, `suggest`, `explain` and
+//! the admin server's requests to other replicas, and a request for the control plane's
+//! credentials.
 //!
 //! Invariants:
-//! * Whatever the server does, a request ends within its timeout and keeps a bounded part of the body. hyper bounds the
-//!   size of the response head.
-//! * A token or secret goes only to the named server: redirects are not followed, and proxy variables are ignored.
+//! * Whatever the server does, a request ends within its timeout and keeps a bounded part of the
+//!   body. hyper bounds the size of the response head.
+//! * A token or secret goes only to the named server: redirects are not followed, and proxy
+//!   variables are ignored.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -24,8 +26,8 @@ use tokio::sync::Semaphore;
 use crate::deadline::timed_out;
 use crate::tls::{self, TlsConfigError};
 
-/// The host name in the URL of a [`Server::Address`], because a URL cannot hold the scope id of an IPv6 address. The
-/// name is neither looked up nor sent.
+/// The host name in the URL of a [`Server::Address`], because a URL cannot hold the scope id of an
+/// IPv6 address. The name is neither looked up nor sent.
 const PLACEHOLDER_HOST: &str = "address.invalid";
 
 /// The timeout of a [`CredentialRequest`].
@@ -38,8 +40,8 @@ const MAX_CREDENTIAL_BYTES: usize = 1 << 20;
 pub enum Server<'a> {
     /// A resolved address, reached over plain HTTP.
     Address(SocketAddr),
-    /// The scheme, host and port of a URL. An `https` server is verified with the CAs in `SSL_CERT_FILE`, or else with those of
-    /// the system.
+    /// The scheme, host and port of a URL. An `https` server is verified with the CAs in
+    /// `SSL_CERT_FILE`, or else with those of the system.
     Origin(&'a Url),
 }
 
@@ -59,7 +61,8 @@ pub struct Get<'a> {
     pub max_body_bytes: usize,
 }
 
-/// A request to a service that issues tokens or credentials. It has no `Debug`, because any part may hold a secret.
+/// A request to a service that issues tokens or credentials. It has no `Debug`, because any part
+/// may hold a secret.
 pub struct CredentialRequest<'a> {
     /// The method, such as `POST`.
     pub method: &'a str,
@@ -89,8 +92,8 @@ impl Get<'_> {
     /// Sends the request on a new connection and reads the response.
     ///
     /// # Errors
-    /// The kind is [`io::ErrorKind::TimedOut`] after either timeout, and [`io::ErrorKind::FileTooLarge`] if the body
-    /// exceeds the limit.
+    /// The kind is [`io::ErrorKind::TimedOut`] after either timeout, and
+    /// [`io::ErrorKind::FileTooLarge`] if the body exceeds the limit.
     pub async fn send(&self) -> io::Result<HttpResponse> {
         self.send_with(None).await
     }
@@ -160,7 +163,8 @@ impl Get<'_> {
     }
 }
 
-/// Reads the CAs in `ca_file`, or else those of the system, on a blocking thread, because their volume can hang.
+/// Reads the CAs in `ca_file`, or else those of the system, on a blocking thread, because their
+/// volume can hang.
 async fn read_roots(ca_file: Option<PathBuf>) -> io::Result<RootCertStore> {
     /// A read that hangs keeps its thread, so the retries must not use up the pool.
     static READERS: Semaphore = Semaphore::const_new(4);
@@ -183,8 +187,8 @@ async fn read_roots(ca_file: Option<PathBuf>) -> io::Result<RootCertStore> {
 }
 
 impl CredentialRequest<'_> {
-    /// Reads the CAs within 10 s, and then sends the request on a new connection and reads the response within another 10 s.
-    /// Errors do not contain the URL.
+    /// Reads the CAs within 10 s, and then sends the request on a new connection and reads the
+    /// response within another 10 s. Errors do not contain the URL.
     pub async fn send(self) -> io::Result<HttpResponse> {
         let url = Url::parse(self.url).map_err(io::Error::other)?;
         let method = Method::from_bytes(self.method.as_bytes()).map_err(io::Error::other)?;
@@ -282,7 +286,8 @@ fn system_roots() -> io::Result<RootCertStore> {
     })
 }
 
-/// Reduces an error to its root cause. The outer layers only repeat the URL and the step that failed.
+/// Reduces an error to its root cause. The outer layers only repeat the URL and the step that
+/// failed.
 fn to_io_error(error: reqwest::Error) -> io::Error {
     if error.is_timeout() {
         return timed_out();

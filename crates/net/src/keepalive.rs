@@ -1,4 +1,5 @@
-//! Turns on TCP keepalive, so that load balancers and NAT gateways keep idle connections and dead peers are noticed.
+//! Turns on TCP keepalive, so that load balancers and NAT gateways keep idle connections and dead
+//! peers are noticed.
 
 use crate::tcp::TcpStream;
 
@@ -9,7 +10,8 @@ pub(crate) fn enable(tcp: &TcpStream) {
 
     use rustix::net::sockopt;
 
-    /// Well below the 240 s after which Azure's load balancers drop an idle connection (AWS: 350 s).
+    /// Well below the 240 s after which Azure's load balancers drop an idle connection (AWS:
+    /// 350 s).
     const IDLE: Duration = Duration::from_mins(1);
     /// With the system's default of nine probes, a dead peer is noticed after about three minutes.
     const INTERVAL: Duration = Duration::from_secs(15);

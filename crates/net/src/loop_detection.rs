@@ -1,11 +1,13 @@
-//! Detects loops, in which the configuration or a broker leads the proxy back to itself and it would open connections
-//! without end.
+//! Detects loops, in which the configuration or a broker leads the proxy back to itself and it
+//! would open connections without end.
 //!
-//! There are three checks. An upstream address must not be one that the proxy listens on or advertises. An accepted
-//! connection must not be one of the proxy's own upstream connections. A loop through another proxy is found by the
-//! unique `client_id` with which each control plane connection starts.
+//! There are three checks. An upstream address must not be one that the proxy listens on or
+//! advertises. An accepted connection must not be one of the proxy's own upstream connections. A
+//! loop through another proxy is found by the unique `client_id` with which each control plane
+//! connection starts.
 //!
-//! Invariant: an upstream connection is registered from before its first byte is sent until it is closed.
+//! Invariant: an upstream connection is registered from before its first byte is sent until it is
+//! closed.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -44,7 +46,8 @@ impl SelfConnectionGuard {
         })
     }
 
-    /// Returns the configuration key that makes `to` one of this proxy's addresses. Does not resolve the name.
+    /// Returns the configuration key that makes `to` one of this proxy's addresses. Does not
+    /// resolve the name.
     pub fn key_of(&self, to: &HostPort) -> Option<&'static str> {
         self.addresses.as_ref()?.key_of(to)
     }
@@ -74,18 +77,21 @@ impl SelfConnectionGuard {
         }
     }
 
-    /// Returns whether the connection from `client`, accepted at `to`, is one of this proxy's connections to a broker.
+    /// Returns whether the connection from `client`, accepted at `to`, is one of this proxy's
+    /// connections to a broker.
     ///
-    /// Both ends are compared, because the operating system reuses a port when the other end differs: a client on this
-    /// host may connect from a port that the proxy also uses for a broker. A connection whose addresses are translated
-    /// on the way does not match; [`SelfConnectionGuard::has_looped_back`] detects it.
+    /// Both ends are compared, because the operating system reuses a port when the other end
+    /// differs: a client on this host may connect from a port that the proxy also uses for a
+    /// broker. A connection whose addresses are translated on the way does not match;
+    /// [`SelfConnectionGuard::has_looped_back`] detects it.
     pub fn is_upstream(&self, client: SocketAddr, to: SocketAddr) -> bool {
         self.upstreams
             .lock()
             .contains_key(&Endpoints::new(client, to))
     }
 
-    /// Returns an id for the next control plane connection, by which it is recognized if it loops back.
+    /// Returns an id for the next control plane connection, by which it is recognized if it loops
+    /// back.
     pub fn next_probe(&self) -> LoopProbe {
         LoopProbe(self.next_probe_id.fetch_add(1, Relaxed))
     }
@@ -95,7 +101,8 @@ impl SelfConnectionGuard {
         format!("sizegate-{:016x}-{}", self.instance, probe.0)
     }
 
-    /// Returns whether an incoming `client_id` belongs to this process's control plane, and records the loop if so.
+    /// Returns whether an incoming `client_id` belongs to this process's control plane, and records
+    /// the loop if so.
     pub fn is_own_probe(&self, client_id: &str) -> bool {
         let probe = client_id
             .strip_prefix("sizegate-")

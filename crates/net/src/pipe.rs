@@ -1,10 +1,12 @@
-//! A pool of pipes that move uninspected bytes from one socket to another inside the kernel (splice(2)).
+//! A pool of pipes that move uninspected bytes from one socket to another inside the kernel
+//! (splice(2)).
 //!
-//! Each worker thread keeps a few pipes. A connection borrows one and returns it as soon as it is empty, so an idle
-//! connection holds none. If the system has no splice or grants no pipe of a useful size, no pipe is lent and the
-//! caller copies the bytes.
+//! Each worker thread keeps a few pipes. A connection borrows one and returns it as soon as it is
+//! empty, so an idle connection holds none. If the system has no splice or grants no pipe of a
+//! useful size, no pipe is lent and the caller copies the bytes.
 //!
-//! Invariant: a pipe that holds bytes never returns to the pool. Dropping it closes it and discards them.
+//! Invariant: a pipe that holds bytes never returns to the pool. Dropping it closes it and discards
+//! them.
 
 #[cfg(target_os = "linux")]
 mod linux;

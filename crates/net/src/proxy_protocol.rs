@@ -1,6 +1,7 @@
 //! Reads a PROXY protocol header from the start of a connection.
 //!
-//! Invariant: no byte after the header is consumed, so the socket can be handed to TLS or spliced as it is.
+//! Invariant: no byte after the header is consumed, so the socket can be handed to TLS or spliced
+//! as it is.
 
 use std::io;
 use std::net::SocketAddr;
@@ -35,8 +36,9 @@ pub enum ProxyHeaderError {
     Io(#[from] io::Error),
 }
 
-/// Consumes the header, if the connection starts with one, and returns the client's address, if the header has one. The
-/// first byte must arrive within `idle_timeout`, and the rest within `header_timeout`.
+/// Consumes the header, if the connection starts with one, and returns the client's address, if the
+/// header has one. The first byte must arrive within `idle_timeout`, and the rest within
+/// `header_timeout`.
 pub(crate) async fn read_source(
     tcp: &mut TcpStream,
     idle_timeout: Duration,
@@ -106,7 +108,8 @@ mod tests {
         (peer.unwrap(), listener.accept().await.unwrap().0)
     }
 
-    /// Sends `header` and a payload in chunks. Returns the parsed source address and the bytes that remain unread.
+    /// Sends `header` and a payload in chunks. Returns the parsed source address and the bytes that
+    /// remain unread.
     async fn read(header: &[u8], piece_bytes: usize) -> Result<(String, Vec<u8>), String> {
         let (mut peer, mut tcp) = pair().await;
         peer.set_nodelay(true).unwrap();

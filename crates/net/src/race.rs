@@ -5,12 +5,12 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
-/// Head start of each attempt over the next. A healthy broker answers in milliseconds, and a slow one still wins if it
-/// answers first.
+/// Head start of each attempt over the next. A healthy broker answers in milliseconds, and a slow
+/// one still wins if it answers first.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// Starts `attempt` for each candidate in order: the next one when an attempt fails or has used its head start. The
-/// first success cancels the others. Each attempt needs its own deadline.
+/// Starts `attempt` for each candidate in order: the next one when an attempt fails or has used its
+/// head start. The first success cancels the others. Each attempt needs its own deadline.
 ///
 /// # Errors
 /// Every attempt's error, in the order of `candidates`.

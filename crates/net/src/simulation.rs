@@ -1,6 +1,7 @@
 //! The interface of an in-memory network, which tests use to run the proxy in simulated time.
 //!
-//! A thread that has called [`install`] opens all its sockets on that network. Other threads use the kernel's sockets.
+//! A thread that has called [`install`] opens all its sockets on that network. Other threads use
+//! the kernel's sockets.
 
 pub(crate) mod sockets;
 
@@ -41,7 +42,8 @@ pub struct BufferLimits {
     pub unsent_bytes: u64,
 }
 
-/// An in-memory network. A socket that is opened without `limits` has the network's default buffer sizes.
+/// An in-memory network. A socket that is opened without `limits` has the network's default buffer
+/// sizes.
 pub trait Network: Send + Sync {
     /// Binds `address`.
     fn listen(
@@ -81,7 +83,8 @@ pub trait Socket: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {
     /// Reads received bytes without consuming them.
     fn poll_peek(&self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>>;
 
-    /// Completes when the peer's close or reset has been delivered, even if the receive buffer still holds unread bytes.
+    /// Completes when the peer's close or reset has been delivered, even if the receive buffer
+    /// still holds unread bytes.
     fn poll_read_closed(&self, cx: &mut Context<'_>) -> Poll<()>;
 
     /// Returns whether the peer's close or reset has been delivered (`POLLRDHUP`).

@@ -1,7 +1,7 @@
 //! Opens sockets whose kernel memory is bounded, because a container's limit includes that memory.
 //!
-//! The bound is set before the TCP handshake, which fixes the largest window that a connection can offer. An accepted
-//! socket inherits the bound of its listener.
+//! The bound is set before the TCP handshake, which fixes the largest window that a connection can
+//! offer. An accepted socket inherits the bound of its listener.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -19,8 +19,9 @@ use crate::tcp::{TcpListener, TcpStream};
 
 /// The smallest limit on unsent data. It exceeds every TCP segment, whose size is a 16-bit number.
 ///
-/// After a write with `MSG_MORE`, Linux holds back a partial segment. If that segment alone could reach the limit, the
-/// socket would neither send it nor accept more data until a timer fired 200 ms later.
+/// After a write with `MSG_MORE`, Linux holds back a partial segment. If that segment alone could
+/// reach the limit, the socket would neither send it nor accept more data until a timer fired
+/// 200 ms later.
 #[cfg(any(target_os = "linux", feature = "simulation"))]
 const MIN_UNSENT_BYTES: u32 = 64 * 1024;
 
@@ -38,7 +39,8 @@ pub(crate) struct ReceiveBuffer {
     pub may_widen: bool,
 }
 
-/// Binds a listener whose connections have a receive buffer of `buffer_bytes`. `None` leaves the size to the kernel.
+/// Binds a listener whose connections have a receive buffer of `buffer_bytes`. `None` leaves the
+/// size to the kernel.
 pub fn listen(address: SocketAddr, buffer_bytes: Option<u64>) -> io::Result<TcpListener> {
     #[cfg(feature = "simulation")]
     if let Some(network) = simulation::network() {
@@ -90,8 +92,8 @@ pub(crate) fn least_round_trip(tcp: &TcpStream) -> Option<Duration> {
     linux::least_round_trip(crate::tcp::kernel(tcp)?)
 }
 
-/// Grows a receive buffer of `narrow_bytes` so that it holds at most `max_bytes`. Returns its new maximum size, or
-/// `None` if it stays narrow.
+/// Grows a receive buffer of `narrow_bytes` so that it holds at most `max_bytes`. Returns its new
+/// maximum size, or `None` if it stays narrow.
 pub(crate) fn widen(tcp: &TcpStream, narrow_bytes: u64, max_bytes: usize) -> Option<usize> {
     #[cfg(feature = "simulation")]
     if let Some(socket) = tcp.simulated() {
@@ -106,7 +108,8 @@ pub(crate) fn widen(tcp: &TcpStream, narrow_bytes: u64, max_bytes: usize) -> Opt
     widened
 }
 
-/// Only Linux has containers whose memory limit includes sockets, so no other system needs to widen one.
+/// Only Linux has containers whose memory limit includes sockets, so no other system needs to widen
+/// one.
 #[cfg(not(target_os = "linux"))]
 mod linux {
     pub(super) const fn allow_widening<T>(_: &T, _: usize) -> bool {
@@ -142,8 +145,9 @@ fn open(address: SocketAddr, buffer_bytes: Option<u64>) -> io::Result<TcpSocket>
     Ok(socket)
 }
 
-/// Limits the receive buffer to `bytes`, for which Linux holds up to twice as much, and unsent data to a quarter of `bytes`
-/// or [`MIN_UNSENT_BYTES`]. A connection works without these limits, so a failure is only logged.
+/// Limits the receive buffer to `bytes`, for which Linux holds up to twice as much, and unsent data
+/// to a quarter of `bytes` or [`MIN_UNSENT_BYTES`]. A connection works without these limits, so a
+/// failure is only logged.
 pub(crate) fn limit(socket: &SockRef<'_>, bytes: u64) {
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     let limited = socket.set_recv_buffer_size(bytes as usize);

@@ -7,7 +7,8 @@ use tokio::net::TcpStream;
 use crate::{Stream, tcp};
 
 impl Stream {
-    /// Returns whether the peer's close or reset has been delivered, even if unread bytes precede it.
+    /// Returns whether the peer's close or reset has been delivered, even if unread bytes precede
+    /// it.
     pub fn has_peer_closed(&self) -> bool {
         #[cfg(feature = "simulation")]
         if let Some(socket) = self.tcp().simulated() {
@@ -18,7 +19,8 @@ impl Stream {
         ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
     }
 
-    /// Returns the bytes that have arrived and have not been read from the socket, or 0 if the system does not tell.
+    /// Returns the bytes that have arrived and have not been read from the socket, or 0 if the
+    /// system does not tell.
     pub fn unread_bytes(&self) -> usize {
         #[cfg(feature = "simulation")]
         if let Some(socket) = self.tcp().simulated() {
@@ -27,7 +29,8 @@ impl Stream {
         tcp::kernel(self.tcp()).and_then(unread_bytes).unwrap_or(0)
     }
 
-    /// Estimates the memory of the kernel's buffers. The send buffer counts only if `is_write_blocked`, which means it is full.
+    /// Estimates the memory of the kernel's buffers. The send buffer counts only if
+    /// `is_write_blocked`, which means it is full.
     pub fn socket_bytes(&self, is_write_blocked: bool) -> usize {
         #[cfg(feature = "simulation")]
         if let Some(socket) = self.tcp().simulated() {
@@ -39,8 +42,8 @@ impl Stream {
         tcp::kernel(self.tcp()).map_or(0, |tcp| kernel_bytes(tcp, is_write_blocked))
     }
 
-    /// Returns the bytes that a TLS stream has read from its socket, including those of an incomplete record. It is 0 for a
-    /// plain stream, whose reader sees every byte at once.
+    /// Returns the bytes that a TLS stream has read from its socket, including those of an
+    /// incomplete record. It is 0 for a plain stream, whose reader sees every byte at once.
     pub fn encrypted_bytes(&self) -> usize {
         match self {
             Self::Plain(..) => 0,
@@ -50,7 +53,8 @@ impl Stream {
     }
 }
 
-/// Returns the memory of a receive buffer. Linux charges the whole buffer of each packet, which can be a page for 1,448 bytes.
+/// Returns the memory of a receive buffer. Linux charges the whole buffer of each packet, which can
+/// be a page for 1,448 bytes.
 #[cfg(any(target_os = "linux", feature = "simulation"))]
 fn received_bytes(unread_bytes: Option<usize>, buffer_bytes: usize) -> usize {
     unread_bytes.map_or(buffer_bytes, |bytes| {
@@ -58,7 +62,8 @@ fn received_bytes(unread_bytes: Option<usize>, buffer_bytes: usize) -> usize {
     })
 }
 
-/// Returns the memory of a full send buffer. `limit_bytes` is `TCP_NOTSENT_LOWAT`, which gVisor does not report.
+/// Returns the memory of a full send buffer. `limit_bytes` is `TCP_NOTSENT_LOWAT`, which gVisor
+/// does not report.
 #[cfg(target_os = "linux")]
 fn unsent_bytes(limit_bytes: Option<u32>, buffer_bytes: usize) -> usize {
     /// The last write exceeds the limit on unsent data by half a segment on average.

@@ -17,10 +17,12 @@ use crate::tls::subject::subject;
 
 /// A connection over plain TCP or TLS.
 ///
-/// A read returns `Ok` without bytes at the end of the stream, whether or not the peer sent a TLS `close_notify`. Many
-/// Kafka clients close without one, and Kafka's length prefixes reveal a truncated stream anyway.
+/// A read returns `Ok` without bytes at the end of the stream, whether or not the peer sent a TLS
+/// `close_notify`. Many Kafka clients close without one, and Kafka's length prefixes reveal a
+/// truncated stream anyway.
 ///
-/// After a write, rustls may buffer bytes that the socket did not accept; [`AsyncWrite::poll_flush`] sends them.
+/// After a write, rustls may buffer bytes that the socket did not accept;
+/// [`AsyncWrite::poll_flush`] sends them.
 #[derive(Debug)]
 pub enum Stream {
     /// Plain TCP. A connection to a broker carries its registration for loop detection.
@@ -51,7 +53,8 @@ impl Stream {
         }
     }
 
-    /// Polls whether a read may return data. A TLS stream is always reported as readable, because only a read can tell.
+    /// Polls whether a read may return data. A TLS stream is always reported as readable, because
+    /// only a read can tell.
     #[inline]
     pub fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
@@ -60,8 +63,8 @@ impl Stream {
         }
     }
 
-    /// Writes like [`AsyncWrite::poll_write`], and tells the kernel that more data follows immediately and may share a
-    /// packet.
+    /// Writes like [`AsyncWrite::poll_write`], and tells the kernel that more data follows
+    /// immediately and may share a packet.
     #[inline]
     pub fn poll_write_more(&mut self, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         #[cfg(target_os = "linux")]
@@ -79,8 +82,9 @@ impl Stream {
         }
     }
 
-    /// Returns the subject of a client's certificate in the form that Kafka uses for principals. A client can present a
-    /// certificate only if `listener.tls.client_ca_file` is set, and the handshake has then verified it.
+    /// Returns the subject of a client's certificate in the form that Kafka uses for principals. A
+    /// client can present a certificate only if `listener.tls.client_ca_file` is set, and the
+    /// handshake has then verified it.
     pub fn client_subject(&self) -> Option<String> {
         match self {
             Self::TlsServer(tls) => subject(tls.get_ref().1.peer_certificates()?.first()?),
@@ -138,7 +142,8 @@ impl AsyncRead for Stream {
             let has_read = buf.filled().len() > filled;
             let is_done = matches!(this, Self::Plain(..)) || buf.remaining() == 0;
             match polled {
-                // TLS returns one record (16 KiB) at a time, so keep reading while more are available.
+                // TLS returns one record (16 KiB) at a time, so keep reading while more are
+                // available.
                 Poll::Ready(Ok(())) if has_read && !is_done => {}
                 // Return the bytes read so far. The next poll reports any error.
                 _ if filled > before => return Poll::Ready(Ok(())),

@@ -1,4 +1,5 @@
-//! Selects the socket types: Tokio's, or with the `simulation` feature, wrappers that can also hold an in-memory socket.
+//! Selects the socket types: Tokio's, or with the `simulation` feature, wrappers that can also hold
+//! an in-memory socket.
 
 #[cfg(not(feature = "simulation"))]
 pub use tokio::net::{TcpListener, TcpStream};
@@ -6,7 +7,8 @@ pub use tokio::net::{TcpListener, TcpStream};
 #[cfg(feature = "simulation")]
 pub use crate::simulation::sockets::{TcpListener, TcpStream};
 
-/// Returns the kernel's socket, for system calls that need a file descriptor. Only a simulated socket has none.
+/// Returns the kernel's socket, for system calls that need a file descriptor. Only a simulated
+/// socket has none.
 #[inline]
 pub(crate) const fn kernel(tcp: &TcpStream) -> Option<&tokio::net::TcpStream> {
     #[cfg(feature = "simulation")]

@@ -1,5 +1,5 @@
-//! Tests of streams over loopback: TLS in both directions, server names, client certificates, shutdown, and errors in
-//! PEM files.
+//! Tests of streams over loopback: TLS in both directions, server names, client certificates,
+//! shutdown, and errors in PEM files.
 
 use std::assert_matches;
 use std::net::Ipv4Addr;
@@ -18,7 +18,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{AcceptError, Acceptor, Connector, Stream, TlsConfigError};
 
-/// A CA and a leaf certificate for `localhost` and `b1.kafka.test`. The client and the server use the same certificate.
+/// A CA and a leaf certificate for `localhost` and `b1.kafka.test`. The client and the server use
+/// the same certificate.
 struct Certs(TempDir);
 
 impl Certs {
@@ -157,7 +158,8 @@ async fn a_client_without_the_required_certificate_is_refused() {
     exchange_both_ways(client.unwrap(), server.unwrap()).await;
 }
 
-/// Connects twice with a client that offers the first connection's session, and returns the kind of the second handshake.
+/// Connects twice with a client that offers the first connection's session, and returns the kind of
+/// the second handshake.
 async fn second_handshake(
     certs: &Certs,
     acceptor: &Acceptor,
@@ -305,8 +307,8 @@ async fn the_name_that_is_sent_and_the_name_that_is_verified_are_independent() {
     const OTHER: &str = "other.test";
     let certs = Certs::make();
     let acceptor = certs.acceptor(false);
-    // Each case has the settings `[server_name, sni_name, verify_name]`, followed by the name that the server should see.
-    // An expected name of `None` means that the handshake fails.
+    // Each case has the settings `[server_name, sni_name, verify_name]`, followed by the name that
+    // the server should see. An expected name of `None` means that the handshake fails.
     for (names, expected) in [
         ([None, Some(OTHER), None], Some(OTHER)),
         ([None, None, Some(VALID)], Some("localhost")),

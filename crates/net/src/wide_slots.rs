@@ -1,12 +1,16 @@
-//! Gives a few consumers' connections a large receive buffer, while all others keep their bounded one.
+//! Gives a few consumers' connections a large receive buffer, while all others keep their bounded
+//! one.
 //!
-//! A large buffer is called wide, a bounded one narrow, and a slot is the permission to have a wide one.
+//! A large buffer is called wide, a bounded one narrow, and a slot is the permission to have a wide
+//! one.
 //!
-//! A connection to a distant broker takes a slot with its first large response. A near one takes a slot only after its narrow
-//! buffer has limited its rate, and only if no broker is distant, because a distant connection gains far more from it.
+//! A connection to a distant broker takes a slot with its first large response. A near one takes a
+//! slot only after its narrow buffer has limited its rate, and only if no broker is distant,
+//! because a distant connection gains far more from it.
 //!
-//! Invariant: a connection keeps its slot until it is dropped. TCP cannot withdraw a window that it has offered, so a socket
-//! that was narrowed again would drop packets, and stall for up to half a minute.
+//! Invariant: a connection keeps its slot until it is dropped. TCP cannot withdraw a window that it
+//! has offered, so a socket that was narrowed again would drop packets, and stall for up to half a
+//! minute.
 
 mod distances;
 
@@ -23,11 +27,13 @@ use crate::connector::Connector;
 use crate::socket_buffers::{MAX_WIDE_BYTES, least_round_trip, widen};
 use crate::stream::Stream;
 
-/// The round trip below which a connection needs no slot, as on loopback: a narrow buffer then carries over 700 MB/s.
+/// The round trip below which a connection needs no slot, as on loopback: a narrow buffer then
+/// carries over 700 MB/s.
 const MIN_ROUND_TRIP: Duration = Duration::from_micros(250);
 /// The minimum total size of the large responses over which a near connection's rate is measured.
 const SAMPLE_BYTES: u64 = 6 << 20;
-/// The minimum number of those responses. A Java consumer requests its second response before it has processed the first.
+/// The minimum number of those responses. A Java consumer requests its second response before it
+/// has processed the first.
 const SAMPLE_RESPONSES: u32 = 2;
 /// The fraction of a narrow buffer that one round trip carries, as measured in `benches/README.md`.
 const WINDOW_SHARE: f64 = 0.85;
@@ -50,7 +56,8 @@ pub enum ReceiveWindow {
     Narrow,
     /// It is narrow and its broker is near, so its rate is being measured.
     Near(Sample),
-    /// It stays narrow, because the round trip is too short to matter or the kernel cannot widen it.
+    /// It stays narrow, because the round trip is too short to matter or the kernel cannot widen
+    /// it.
     Fixed,
     /// It has a slot, and holds up to this many bytes.
     Wide(usize, OwnedSemaphorePermit),
@@ -81,7 +88,8 @@ impl ReceiveWindow {
 }
 
 impl WideSlots {
-    /// Creates `count` slots for the sockets of `connector`, whose receive buffers have `narrow_bytes`.
+    /// Creates `count` slots for the sockets of `connector`, whose receive buffers have
+    /// `narrow_bytes`.
     pub fn new(count: u64, narrow_bytes: u64, connector: Connector) -> Self {
         let count = usize::try_from(count)
             .unwrap_or(usize::MAX)
@@ -105,8 +113,8 @@ impl WideSlots {
         self.distances.note_handshake(node_id, stream);
     }
 
-    /// Widens a narrow socket if a response of `response_bytes` exceeds its buffer and the connection qualifies for a free
-    /// slot.
+    /// Widens a narrow socket if a response of `response_bytes` exceeds its buffer and the
+    /// connection qualifies for a free slot.
     #[inline]
     pub fn offer(
         &self,
@@ -132,8 +140,8 @@ impl WideSlots {
         }
     }
 
-    /// Returns the next state of a narrow socket that is about to read a response of `response_bytes`. `sample` is the
-    /// completed measurement of its rate, if there is one.
+    /// Returns the next state of a narrow socket that is about to read a response of
+    /// `response_bytes`. `sample` is the completed measurement of its rate, if there is one.
     #[cold]
     fn decide(
         &self,
@@ -166,8 +174,8 @@ impl WideSlots {
         })
     }
 
-    /// Returns whether the narrow buffer has limited the rate: the round trips that it needs for the sample's bytes account
-    /// for at least half of the elapsed time.
+    /// Returns whether the narrow buffer has limited the rate: the round trips that it needs for
+    /// the sample's bytes account for at least half of the elapsed time.
     fn has_buffer_limited(&self, sample: Sample, round_trip: Duration) -> bool {
         let min_seconds = to_f64(sample.bytes) / self.narrow_bytes_per_second(round_trip);
         sample.since.elapsed().as_secs_f64() <= 2.0 * min_seconds

@@ -1,9 +1,11 @@
 //! Assigns the ports of `listener.node_ports.count` to the live brokers.
 //!
-//! A port is identified by its offset from the first port. A broker's own offset is its id modulo the count. If several
-//! brokers have the same one, the lowest id keeps it and the others borrow unused ports.
+//! A port is identified by its offset from the first port. A broker's own offset is its id modulo
+//! the count. If several brokers have the same one, the lowest id keeps it and the others borrow
+//! unused ports.
 //!
-//! Invariant: the assignment depends only on the count and the set of ids, so replicas agree without coordination.
+//! Invariant: the assignment depends only on the count and the set of ids, so replicas agree
+//! without coordination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -96,8 +98,8 @@ impl BrokerPorts {
         self.brokers.get(&offset).copied()
     }
 
-    /// Returns a broker's port. A broker that is not in the set, because it has only just joined, gets its own port
-    /// unless that leads to another broker.
+    /// Returns a broker's port. A broker that is not in the set, because it has only just joined,
+    /// gets its own port unless that leads to another broker.
     pub fn offset_of(&self, node_id: i32) -> Option<u16> {
         let own = own_offset(node_id, self.count)?;
         if self.broker_at(own).is_none_or(|holder| holder == node_id) {
@@ -146,8 +148,9 @@ fn own_offset(node_id: i32, count: NonZeroU16) -> Option<u16> {
     u16::try_from(node_id.checked_rem(count.get().into())?).ok()
 }
 
-/// Lists all offsets in the order in which a displaced broker tries them. The search starts half the range away, because
-/// ids are usually consecutive: that port is the least likely to be needed soon, so the broker rarely has to move.
+/// Lists all offsets in the order in which a displaced broker tries them. The search starts half
+/// the range away, because ids are usually consecutive: that port is the least likely to be needed
+/// soon, so the broker rarely has to move.
 fn spare_offsets(own: u16, count: NonZeroU16) -> impl Iterator<Item = u16> {
     let count = count.get();
     let start = usize::from(own).saturating_add(usize::from(count / 2));
@@ -194,7 +197,8 @@ mod tests {
 
     #[test]
     fn the_suggested_count_skips_counts_that_also_conflict() {
-        // 132 is a multiple of 11 and 12, so brokers 0 and 132 would share a port with either count.
+        // 132 is a multiple of 11 and 12, so brokers 0 and 132 would share a port with either
+        // count.
         assert_eq!(ports(10, &[0, 10, 132]).separating_count(), Some(13));
     }
 

@@ -6,8 +6,8 @@ use sizegate_config::{Config, HostPort};
 /// A builder of commands for one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Commands {
-    /// The connection arguments of Kafka's tools: `--bootstrap-server …`, plus `--command-config …` if credentials are
-    /// needed.
+    /// The connection arguments of Kafka's tools: `--bootstrap-server …`, plus `--command-config …`
+    /// if credentials are needed.
     kafka_args: String,
     principal: String,
     /// The arguments that point sizegate at this cluster, such as `--config …`.
@@ -40,7 +40,8 @@ impl Commands {
             principal: match cluster.admin_sasl.as_ref().map(Sasl::username) {
                 Some(Some(name)) => format!("User:{name}"),
                 None if cluster.tls.is_none() => "User:ANONYMOUS".to_owned(),
-                // The broker derives the principal from the token or the certificate, by rules of its own.
+                // The broker derives the principal from the token or the certificate, by rules of
+                // its own.
                 _ => "<the proxy's principal>".to_owned(),
             },
             sizegate_args: sizegate_args(config),
@@ -55,7 +56,8 @@ impl Commands {
         }
     }
 
-    /// Returns the arguments that point a sizegate command at this cluster, each preceded by a space.
+    /// Returns the arguments that point a sizegate command at this cluster, each preceded by a
+    /// space.
     pub fn sizegate_arguments(&self) -> &str {
         &self.sizegate_args
     }
@@ -140,7 +142,8 @@ impl Commands {
     }
 }
 
-/// Builds sizegate's own arguments. Bootstrap servers that came from the command line or the environment are repeated.
+/// Builds sizegate's own arguments. Bootstrap servers that came from the command line or the
+/// environment are repeated.
 fn sizegate_args(config: &Config) -> String {
     let mut arguments = String::new();
     if let Some(file) = &config.origin.file {

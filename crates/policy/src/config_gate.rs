@@ -1,9 +1,12 @@
-//! Evaluates the `config` gate: finds the objections to a config request's entries, without side effects.
+//! Evaluates the `config` gate: finds the objections to a config request's entries, without side
+//! effects.
 //!
-//! An entry is checked against its rule's `topic_config`, against the families that it would affect, and against the
-//! retention of its topic's objects (`retention`). `state` derives the configs before and after it.
+//! An entry is checked against its rule's `topic_config`, against the families that it would
+//! affect, and against the retention of its topic's objects (`retention`). `state` derives the
+//! configs before and after it.
 //!
-//! Invariant: the proxy and `explain --set` both call [`Review::find`]. Neither duplicates its logic.
+//! Invariant: the proxy and `explain --set` both call [`Review::find`]. Neither duplicates its
+//! logic.
 
 mod retention;
 mod state;
@@ -29,8 +32,8 @@ use crate::violation::Enforcement;
 pub struct Entry {
     /// The changes to the configs that a rule may govern.
     pub change: ConfigChange,
-    /// The same change without `internal.segment.bytes`. That config overrides `segment.bytes`, which takes effect once
-    /// the override is deleted.
+    /// The same change without `internal.segment.bytes`. That config overrides `segment.bytes`,
+    /// which takes effect once the override is deleted.
     pub underneath: Option<ConfigChange>,
     /// The operations on the retention settings.
     pub retention_ops: Vec<(RetentionKey, ConfigOp)>,
@@ -74,7 +77,8 @@ pub struct Review<'a> {
     pub related: &'a Policy,
     /// The client's rules in `policy`.
     pub client: &'a ClientRules,
-    /// The settings of the request's topics, their families and the brokers; `None` if they were not read.
+    /// The settings of the request's topics, their families and the brokers; `None` if they were
+    /// not read.
     pub cluster: Option<&'a ClusterFacts>,
     /// The entries that can be governed, by their index in the request.
     pub entries: &'a BTreeMap<usize, Entry>,
@@ -85,7 +89,8 @@ pub struct Review<'a> {
 /// The objections, by entry index.
 pub type Objections = HashMap<usize, Objection>;
 
-/// Records an objection to an entry. The first one is kept, except that a rejection replaces an observation.
+/// Records an objection to an entry. The first one is kept, except that a rejection replaces an
+/// observation.
 fn add_objection(objections: &mut Objections, index: usize, objection: Objection) {
     match objections.entry(index) {
         hash_map::Entry::Occupied(mut known) if objection.rejects() && !known.get().rejects() => {
@@ -105,7 +110,8 @@ impl<'a> Review<'a> {
         Some((rule, rule.topic_config.as_ref()?))
     }
 
-    /// Returns the rules that govern an entry: the topic's rule, or every rule with `brokers: true`.
+    /// Returns the rules that govern an entry: the topic's rule, or every rule with
+    /// `brokers: true`.
     fn rules(&self, change: &ConfigChange) -> Vec<(&'a Rule, &'a TopicConfig)> {
         if !change.is_broker {
             return self.rule(&change.name).into_iter().collect();
@@ -126,8 +132,8 @@ impl<'a> Review<'a> {
                 && (change.kind != ConfigRequestKind::Change || !change.ops.is_empty());
             may_open
                 || self.rules(change).into_iter().any(|(_, governed)| {
-                    // A breach also needs a lookup: it is refused only if the value changes, and creating an existing
-                    // topic fails with TOPIC_ALREADY_EXISTS instead.
+                    // A breach also needs a lookup: it is refused only if the value changes, and
+                    // creating an existing topic fails with TOPIC_ALREADY_EXISTS instead.
                     topic_config::needs_cluster_configs(change, governed)
                         || !topic_config::breaches(change, governed, None).is_empty()
                 })
@@ -141,8 +147,8 @@ impl<'a> Review<'a> {
         self.cluster?.topic(name)
     }
 
-    /// Checks the rules, the families and ticket retention, in that order. Also returns whether any of them applies to
-    /// the request.
+    /// Checks the rules, the families and ticket retention, in that order. Also returns whether any
+    /// of them applies to the request.
     pub fn find(&self) -> (Objections, bool) {
         let mut objections = Objections::new();
         let mut is_governed = false;
@@ -196,7 +202,8 @@ impl<'a> Review<'a> {
         })
     }
 
-    /// Adds objections to changes that would open a gap in a family. Returns whether any family is affected.
+    /// Adds objections to changes that would open a gap in a family. Returns whether any family is
+    /// affected.
     fn check_families(&self, objections: &mut Objections) -> bool {
         if !self.policy.names_families() {
             return false;
@@ -208,8 +215,8 @@ impl<'a> Review<'a> {
         let mut steps = Vec::new();
         for (&index, Entry { change, .. }) in self.entries {
             let is_refused = objections.get(&index).is_some_and(Objection::rejects);
-            // Refused entries change nothing. Brokers also refuse duplicate entries, and do not create an existing
-            // topic.
+            // Refused entries change nothing. Brokers also refuse duplicate entries, and do not
+            // create an existing topic.
             let is_step =
                 !change.is_broker && !is_refused && self.related.families().contains(&change.name);
             if is_step && let Some(step) = state::topic_change(change, facts) {
@@ -254,13 +261,14 @@ impl<'a> Review<'a> {
         true
     }
 
-    /// Returns whether the entry sets the retention of a topic in which tickets restrict the retention.
+    /// Returns whether the entry sets the retention of a topic in which tickets restrict the
+    /// retention.
     fn governs_retention(&self, entry: &Entry) -> bool {
         entry.sets_retention() && governs_retention(self.related, &entry.change.name)
     }
 
-    /// Adds objections to changes that would keep tickets longer than their objects. Returns whether any entry sets the
-    /// retention of a topic with tickets.
+    /// Adds objections to changes that would keep tickets longer than their objects. Returns
+    /// whether any entry sets the retention of a topic with tickets.
     fn check_retention(&self, objections: &mut Objections) -> bool {
         let mut is_affected = false;
         for (&index, entry @ Entry { change, .. }) in self
@@ -269,7 +277,8 @@ impl<'a> Review<'a> {
             .filter(|(_, it)| self.governs_retention(it))
         {
             is_affected = true;
-            // The broker refuses to create a topic that exists, and to change one that does not. A hidden topic may exist.
+            // The broker refuses to create a topic that exists, and to change one that does not. A
+            // hidden topic may exist.
             let has_no_effect = match change.kind {
                 ConfigRequestKind::Create => self.topic(&change.name).is_some(),
                 _ => (self.cluster)
@@ -300,8 +309,8 @@ impl<'a> Review<'a> {
         is_affected
     }
 
-    /// Applies an objection to every entry for the same resource, so that all of them pass or none does. Brokers refuse
-    /// a resource that is named twice, but old ones use the last entry.
+    /// Applies an objection to every entry for the same resource, so that all of them pass or none
+    /// does. Brokers refuse a resource that is named twice, but old ones use the last entry.
     pub fn extend_to_duplicates(&self, objections: &mut Objections) {
         let mut by_name: HashMap<(bool, &str), Vec<usize>> = HashMap::new();
         for (&index, Entry { change, .. }) in self.entries {

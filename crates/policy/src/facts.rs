@@ -1,4 +1,5 @@
-//! The results of a cluster survey: the topics, the brokers, and the information that could not be read.
+//! The results of a cluster survey: the topics, the brokers, and the information that could not be
+//! read.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use crate::settings::{
     Cleanup, MaxRecordAge, Retention, Setting, SettingSource, SettingsLookup, TopicSettings,
 };
 
-/// A topic and its settings. Each accessor returns `None` if the settings were not read, or if the broker does not
-/// report that setting.
+/// A topic and its settings. Each accessor returns `None` if the settings were not read, or if the
+/// broker does not report that setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicFacts {
     /// The topic's name.
@@ -35,8 +36,8 @@ impl TopicFacts {
         }
     }
 
-    /// Returns a mutable copy of the settings, to predict the effect of a change. Settings that were not read start
-    /// out empty.
+    /// Returns a mutable copy of the settings, to predict the effect of a change. Settings that
+    /// were not read start out empty.
     pub fn edit(&mut self) -> &mut TopicSettings {
         match self.settings {
             SettingsLookup::Known(ref mut it) | SettingsLookup::Denied(Some(ref mut it)) => {
@@ -49,8 +50,8 @@ impl TopicFacts {
         }
     }
 
-    /// Overrides a size limit in this copy. Any key except `segment.bytes` and `max.decompressed.message.bytes` sets
-    /// `max.message.bytes`.
+    /// Overrides a size limit in this copy. Any key except `segment.bytes` and
+    /// `max.decompressed.message.bytes` sets `max.message.bytes`.
     pub fn set_limit(&mut self, key: &str, bytes: u64) {
         let settings = self.edit();
         let setting = match key {
@@ -114,7 +115,8 @@ impl TopicFacts {
         self.settings.last_read()?.batch_limit()
     }
 
-    /// Returns the codec with which the broker recompresses batches; `None` also if it stores them unchanged.
+    /// Returns the codec with which the broker recompresses batches; `None` also if it stores them
+    /// unchanged.
     pub fn stored_codec(&self) -> Option<Codec> {
         match self.compression_type()?.value() {
             CompressionType::Producer => None,
@@ -158,7 +160,8 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Creates the settings of a topic. Kafka never requires more in-sync replicas than a partition has.
+    /// Creates the settings of a topic. Kafka never requires more in-sync replicas than a partition
+    /// has.
     pub fn new(factor: u64, min_in_sync: Option<u64>) -> Self {
         Self {
             factor,
@@ -176,7 +179,8 @@ impl Replication {
         }
     }
 
-    /// Returns the `min.insync.replicas` that a new topic must set. Some managed services forbid the setting.
+    /// Returns the `min.insync.replicas` that a new topic must set. Some managed services forbid
+    /// the setting.
     pub fn min_in_sync_override(self) -> Option<u64> {
         self.min_in_sync
             .filter(|count| Some(*count) != self.default_min_in_sync)
@@ -216,17 +220,18 @@ pub struct ClusterFacts {
     pub absent: Vec<String>,
     /// The requested topics that sizegate is not authorised to see.
     pub hidden: Vec<String>,
-    /// The absent topics whose configs sizegate would be unable to read once they exist. Empty unless this was checked.
+    /// The absent topics whose configs sizegate would be unable to read once they exist. Empty
+    /// unless this was checked.
     pub unreadable: Vec<String>,
     /// The information that could not be read.
     pub unseen: Vec<UnreadFact>,
-    /// The information that the service does not offer, and ACLs that could not be listed. Unlike `unseen`, these never
-    /// make a command fail.
+    /// The information that the service does not offer, and ACLs that could not be listed. Unlike
+    /// `unseen`, these never make a command fail.
     pub omitted: Vec<String>,
     /// The brokers that did not answer, each with the address that it advertises.
     pub unreachable: Vec<(i32, HostPort)>,
-    /// The hidden topics whose names are only implied by the configuration. Unlike `hidden`, they change only the wording of
-    /// a finding.
+    /// The hidden topics whose names are only implied by the configuration. Unlike `hidden`, they
+    /// change only the wording of a finding.
     pub hidden_relatives: Vec<String>,
     /// The replication of the side topics and their origins.
     pub replication: HashMap<String, Replication>,
@@ -243,7 +248,8 @@ pub struct ClusterFacts {
 }
 
 impl ClusterFacts {
-    /// Returns whether sizegate may read the configs of a topic that does not exist yet, as far as is known.
+    /// Returns whether sizegate may read the configs of a topic that does not exist yet, as far as
+    /// is known.
     pub fn may_read_once_created(&self, name: &str) -> bool {
         !self
             .hidden
@@ -252,7 +258,8 @@ impl ClusterFacts {
             .any(|other| other == name)
     }
 
-    /// Returns the retention settings that a topic inherits. If the brokers differ, the longest values are used.
+    /// Returns the retention settings that a topic inherits. If the brokers differ, the longest
+    /// values are used.
     pub(crate) fn default_retention(&self) -> Retention {
         let all = || {
             self.brokers

@@ -1,8 +1,9 @@
 //! Compiles the rules and resolves the limits in force for a topic.
 //!
-//! The first rule that matches the topic and the client applies, and `limits` supplies the values that it omits. In
-//! observe mode, every action becomes `observe`. `matcher` matches topic names, `claims` resolves the claim check's
-//! settings, `topic` holds the result and checks batches against it, and `decision` chooses what happens to a violation.
+//! The first rule that matches the topic and the client applies, and `limits` supplies the values
+//! that it omits. In observe mode, every action becomes `observe`. `matcher` matches topic names,
+//! `claims` resolves the claim check's settings, `topic` holds the result and checks batches
+//! against it, and `decision` chooses what happens to a violation.
 
 mod claims;
 pub(crate) mod clients;
@@ -56,7 +57,8 @@ impl Policy {
     /// Compiles the rules of a valid configuration.
     ///
     /// # Errors
-    /// A glob or regex is too large to compile. Syntax errors are caught when the configuration is loaded.
+    /// A glob or regex is too large to compile. Syntax errors are caught when the configuration is
+    /// loaded.
     pub fn compile(config: &Config) -> Result<Self, String> {
         Ok(Self {
             mode: config.mode,
@@ -74,11 +76,11 @@ impl Policy {
         })
     }
 
-    /// Returns a copy of the policy with the families among these topics, or `None` if the families are unchanged.
-    /// `topics` must not include internal topics.
+    /// Returns a copy of the policy with the families among these topics, or `None` if the families
+    /// are unchanged. `topics` must not include internal topics.
     ///
-    /// The proxy installs the copy as a new policy when topics are created or deleted. Sessions then resolve their
-    /// topics again, so a request never has to look up a family.
+    /// The proxy installs the copy as a new policy when topics are created or deleted. Sessions
+    /// then resolve their topics again, so a request never has to look up a family.
     pub fn with_families_among<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Arc<str>>,
@@ -119,8 +121,8 @@ impl Policy {
         &self.families
     }
 
-    /// Returns whether any limit exists in addition to the topics' own. If so, a batch for an unidentified topic must
-    /// not pass.
+    /// Returns whether any limit exists in addition to the topics' own. If so, a batch for an
+    /// unidentified topic must not pass.
     #[inline]
     pub fn is_governed(&self) -> bool {
         let inherit_only = Limits {
@@ -138,7 +140,8 @@ impl Policy {
         &self.rules
     }
 
-    /// Returns whether the configuration declares families, in which case config changes to their topics are checked.
+    /// Returns whether the configuration declares families, in which case config changes to their
+    /// topics are checked.
     #[inline]
     pub const fn names_families(&self) -> bool {
         !self.family_config.members.is_empty()
@@ -223,7 +226,8 @@ impl Policy {
             .collect()
     }
 
-    /// Resolves a topic's policy, including its families. Rules that apply only to some clients are ignored.
+    /// Resolves a topic's policy, including its families. Rules that apply only to some clients are
+    /// ignored.
     pub fn for_topic(&self, topic: &str) -> TopicPolicy {
         self.for_client(topic, &ClientRules::default())
     }
@@ -233,7 +237,8 @@ impl Policy {
         let name = topic;
         let topic = policy_name(topic);
         let mut base = self.base_policy_for(topic, client);
-        // The main topic may hold larger values, and refusing their dead letters would block a consumer.
+        // The main topic may hold larger values, and refusing their dead letters would block a
+        // consumer.
         if !self.enforcing_mains(topic).is_empty() {
             base.offload_maximum = None;
         }
@@ -260,7 +265,8 @@ impl Policy {
         if policy.action == Action::Divert && policy.side_topic.is_none() {
             policy.action = Action::Reject;
         }
-        // Family members do not inherit `codecs`, because dead letters come from a different producer.
+        // Family members do not inherit `codecs`, because dead letters come from a different
+        // producer.
         let rule = self.rule_for_client(topic, client);
         policy.codecs = rule.and_then(CodecRule::of).map(Arc::new);
         let members = policy.members.iter().filter_map(|member| {
@@ -272,8 +278,8 @@ impl Policy {
         policy
     }
 
-    /// Resolves a topic's policy without families: the first matching rule, with defaults from `limits`. Its side topic is
-    /// still a template, because family members inherit it.
+    /// Resolves a topic's policy without families: the first matching rule, with defaults from
+    /// `limits`. Its side topic is still a template, because family members inherit it.
     pub(crate) fn resolve_rules(&self, topic: &str, client: &ClientRules) -> TopicPolicy {
         let rule = self.rule_for_client(topic, client);
         let action = match rule {

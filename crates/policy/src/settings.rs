@@ -1,4 +1,5 @@
-//! The model of a topic's settings, shared by the proxy's cache, the commands and the `config` gate.
+//! The model of a topic's settings, shared by the proxy's cache, the commands and the `config`
+//! gate.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -6,7 +7,8 @@
 //! | `retention` | The configs that decide how long a record stays |
 //! | `lookup` | Whether a topic's settings are known, denied or unread |
 //!
-//! Invariant: [`TopicSettings`] holds only what a broker has answered. A missing answer is a variant of [`SettingsLookup`].
+//! Invariant: [`TopicSettings`] holds only what a broker has answered. A missing answer is a
+//! variant of [`SettingsLookup`].
 
 mod chain;
 mod lookup;
@@ -42,7 +44,8 @@ impl TopicSettings {
         )
     }
 
-    /// Returns the size configs that a topic without overrides would inherit from the broker that reported these settings.
+    /// Returns the size configs that a topic without overrides would inherit from the broker that
+    /// reported these settings.
     #[must_use]
     pub fn defaults(&self) -> Self {
         Self {
@@ -62,7 +65,8 @@ impl TopicSettings {
         }
     }
 
-    /// Returns these settings with each inherited size config replaced by a broker's [`defaults`](Self::defaults).
+    /// Returns these settings with each inherited size config replaced by a broker's
+    /// [`defaults`](Self::defaults).
     #[must_use]
     pub fn over(&self, defaults: Self) -> Self {
         let own = self.clone();

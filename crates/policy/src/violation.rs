@@ -13,10 +13,11 @@ use sizegate_protocol::vocabulary::{Codec, Limit, Size};
 pub struct Outliving {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// The size of the largest record whose dead letter fits the topic without offloading; `None` if the topic would
-    /// receive the tickets themselves.
+    /// The size of the largest record whose dead letter fits the topic without offloading; `None`
+    /// if the topic would receive the tickets themselves.
     pub room_bytes: Option<u64>,
-    /// Whether the topic is compacted or has no time limit, so that no object retention is long enough.
+    /// Whether the topic is compacted or has no time limit, so that no object retention is long
+    /// enough.
     pub is_forever: bool,
 }
 
@@ -33,8 +34,8 @@ pub struct BatchFacts {
     pub records: i32,
     /// The largest record, if all records were measured.
     pub largest: Option<RecordSummary>,
-    /// The largest of the inspected records. If the inspection stopped early, there may be larger ones, and the size of
-    /// the last inspected record may be its declared size.
+    /// The largest of the inspected records. If the inspection stopped early, there may be larger
+    /// ones, and the size of the last inspected record may be its declared size.
     pub seen: Option<RecordSummary>,
 }
 

@@ -1,4 +1,5 @@
-//! Exponential backoff with optional jitter. This module only computes delays; the caller does the waiting.
+//! Exponential backoff with optional jitter. This module only computes delays; the caller does the
+//! waiting.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
@@ -54,7 +55,8 @@ impl Backoff {
 pub enum Jitter {
     /// Between 0 and 100 % of the delay.
     Full,
-    /// Between 50 and 100 % of the delay, so a doubled delay is never shorter than the one before it.
+    /// Between 50 and 100 % of the delay, so a doubled delay is never shorter than the one before
+    /// it.
     Half,
     /// Between 80 and 100 % of the delay.
     Fifth,

@@ -1,11 +1,13 @@
-//! Parsers for record batches and their records. Parsing never allocates, copies or retains record content.
+//! Parsers for record batches and their records. Parsing never allocates, copies or retains record
+//! content.
 //!
 //! * [`BatchHeader`] reads and writes the fixed header of a magic 2 batch.
 //! * [`walk_records`] reports the sizes of records that are entirely in memory.
 //! * [`RecordStream`] reports the sizes of records that a decoder produces in chunks.
 //! * [`RecordCursor`] yields the byte range of each part of a record, for splicing.
 //! * [`messages`] and [`MessageStream`] read the legacy message sets of Produce versions 0–2.
-//! * [`estimate()`] and [`RewrittenBatch`] compute the sizes that the Java producer and the broker see.
+//! * [`estimate()`] and [`RewrittenBatch`] compute the sizes that the Java producer and the broker
+//!   see.
 
 mod checksum;
 mod cursor;

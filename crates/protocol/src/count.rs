@@ -11,7 +11,8 @@ pub trait Count: Sized {
     /// Adds `n`.
     fn increase_by(&mut self, n: Self);
 
-    /// Subtracts `n`. An underflow is a bug: it panics in debug builds and saturates in release builds.
+    /// Subtracts `n`. An underflow is a bug: it panics in debug builds and saturates in release
+    /// builds.
     fn decrease_by(&mut self, n: Self);
 }
 

@@ -1,6 +1,7 @@
 //! Kafka's error codes: constants for those that sizegate handles, and the names of all of them.
 //!
-//! Source: `org.apache.kafka.common.protocol.Errors` in kafka-clients 4.4.0. This module depends on no other.
+//! Source: `org.apache.kafka.common.protocol.Errors` in kafka-clients 4.4.0. This module depends on
+//! no other.
 
 /// The offset is before the start or after the end of the log.
 pub const OFFSET_OUT_OF_RANGE: i16 = 1;
@@ -18,8 +19,8 @@ pub const MESSAGE_TOO_LARGE: i16 = 10;
 pub const INVALID_TOPIC_EXCEPTION: i16 = 17;
 /// A batch exceeds `segment.bytes`.
 pub const RECORD_LIST_TOO_LARGE: i16 = 18;
-/// The batch was not stored because too few replicas are in sync. Every client retries it, and none treats it as
-/// stored.
+/// The batch was not stored because too few replicas are in sync. Every client retries it, and none
+/// treats it as stored.
 pub const NOT_ENOUGH_REPLICAS: i16 = 19;
 /// The leader stored the batch, but too few replicas have it.
 pub const NOT_ENOUGH_REPLICAS_AFTER_APPEND: i16 = 20;
@@ -31,7 +32,8 @@ pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
 pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 /// The request is not allowed in the current SASL state.
 pub const ILLEGAL_SASL_STATE: i16 = 34;
-/// The request version is not supported. An ApiVersions response with this code always has version 0.
+/// The request version is not supported. An ApiVersions response with this code always has
+/// version 0.
 pub const UNSUPPORTED_VERSION: i16 = 35;
 /// A topic of that name exists.
 pub const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -205,7 +207,8 @@ const ERROR_NAMES: [&str; 137] = [
     "CONTROLLER_ID_NOT_REGISTERED",
 ];
 
-/// Returns the name of an error code, such as `MESSAGE_TOO_LARGE`, or `other` if Kafka 4.4 does not define it.
+/// Returns the name of an error code, such as `MESSAGE_TOO_LARGE`, or `other` if Kafka 4.4 does not
+/// define it.
 pub fn error_name(code: i16) -> &'static str {
     match code {
         -1 => "UNKNOWN_SERVER_ERROR",
@@ -218,8 +221,8 @@ pub fn error_name(code: i16) -> &'static str {
     }
 }
 
-/// Returns whether a Produce request that fails with this code may succeed later. This covers the `RetriableException`s
-/// of kafka-clients 4.4.0 that brokers return for Produce and InitProducerId.
+/// Returns whether a Produce request that fails with this code may succeed later. This covers the
+/// `RetriableException`s of kafka-clients 4.4.0 that brokers return for Produce and InitProducerId.
 pub const fn is_retriable(code: i16) -> bool {
     matches!(code, 2 | 3 | 5..=9 | 13..=16 | 19 | 20 | 51 | 56 | 74 | 75 | 89 | 100)
 }

@@ -1,4 +1,5 @@
-//! Formats numbers, tables, timestamps and untrusted strings for display. This module depends on no other.
+//! Formats numbers, tables, timestamps and untrusted strings for display. This module depends on no
+//! other.
 
 mod printable;
 mod timestamp;
@@ -36,7 +37,8 @@ pub fn ungrouped(text: &str) -> String {
     }
 }
 
-/// Formats a count with its noun, which is given in the singular: `1 record`, `1,204 records`, `0 batches`.
+/// Formats a count with its noun, which is given in the singular: `1 record`, `1,204 records`,
+/// `0 batches`.
 pub fn counted(n: u64, singular: &str) -> String {
     format!("{} {}", grouped(n), pluralize(n, singular))
 }

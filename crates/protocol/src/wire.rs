@@ -1,12 +1,12 @@
 //! Readers and writers for Kafka's request and response frames.
 //!
-//! [`Reader`] parses a frame that is entirely in memory, and [`Walker`] parses one that streams through. Every read
-//! names its field, every declared count is checked against the remaining bytes, and nothing is allocated based on a
-//! declared size. A frame is changed by [splicing](splice) ranges of the original, so record batches are never
-//! re-encoded.
+//! [`Reader`] parses a frame that is entirely in memory, and [`Walker`] parses one that streams
+//! through. Every read names its field, every declared count is checked against the remaining
+//! bytes, and nothing is allocated based on a declared size. A frame is changed by
+//! [splicing](splice) ranges of the original, so record batches are never re-encoded.
 //!
-//! Only this module parses a client's frames. The `kafka-protocol` crate is used for sizegate's own requests and in
-//! tests, and never sees a client's bytes.
+//! Only this module parses a client's frames. The `kafka-protocol` crate is used for sizegate's own
+//! requests and in tests, and never sees a client's bytes.
 
 pub mod addresses;
 pub mod api;

@@ -1,8 +1,9 @@
-//! Checks that inspection allocates a bounded amount of memory, whatever sizes a batch declares. Once its buffers are warm,
-//! it must allocate nothing.
+//! Checks that inspection allocates a bounded amount of memory, whatever sizes a batch declares.
+//! Once its buffers are warm, it must allocate nothing.
 //!
-//! The file has a single test, because the allocator counts the allocations of all threads. zstd's C library bypasses this
-//! allocator, so its memory is not counted here. `codec/zstd.rs` documents the limits on that memory.
+//! The file has a single test, because the allocator counts the allocations of all threads. zstd's
+//! C library bypasses this allocator, so its memory is not counted here. `codec/zstd.rs` documents
+//! the limits on that memory.
 
 #![allow(
     clippy::unwrap_used,
@@ -39,8 +40,9 @@ fn peak_bytes(run: impl FnOnce()) -> usize {
     ALLOCATOR.peak_usage().saturating_sub(before)
 }
 
-/// The maximum memory that inspection may allocate. It is the sum of the largest lz4 block, two snappy buffers, the output
-/// buffer and the inflate state. Snappy counts twice because the old and the new buffer coexist during a reallocation.
+/// The maximum memory that inspection may allocate. It is the sum of the largest lz4 block, two
+/// snappy buffers, the output buffer and the inflate state. Snappy counts twice because the old and
+/// the new buffer coexist during a reallocation.
 const MAX_BYTES: usize = (4 << 20) + (4 << 20) + (128 << 10) + (256 << 10);
 
 #[test]

@@ -20,15 +20,17 @@ pub(crate) struct ClientInfo {
     pub client_id: Option<String>,
     /// The software that the client named in ApiVersions.
     pub software: Option<ClientSoftware>,
-    /// The name in the SASL login that the broker accepted, or else the subject of the verified client certificate. A
-    /// certificate is verified by sizegate alone, so a principal does not show that the broker has accepted the client.
+    /// The name in the SASL login that the broker accepted, or else the subject of the verified
+    /// client certificate. A certificate is verified by sizegate alone, so a principal does not
+    /// show that the broker has accepted the client.
     pub principal: Option<Arc<str>>,
     /// A counter that increases whenever one of the other fields changes.
     pub revision: u64,
 }
 
 impl ClientInfo {
-    /// Returns whether the client is a Java client whose `flush()` can miss the failure of a batch that it has split.
+    /// Returns whether the client is a Java client whose `flush()` can miss the failure of a batch
+    /// that it has split.
     pub(crate) fn flushes_early(&self) -> bool {
         let software = self.software.as_ref();
         software.is_some_and(|software| {
@@ -56,7 +58,8 @@ impl ClientInfo {
         Library::of(software, self.client_id.as_deref())
     }
 
-    /// Returns whether the client is known to resend the other records of a batch that is refused as too large.
+    /// Returns whether the client is known to resend the other records of a batch that is refused
+    /// as too large.
     pub(crate) fn splits_refused_batches(&self, is_idempotent: bool) -> bool {
         let version = self
             .software
@@ -76,8 +79,8 @@ impl ClientInfo {
         Framework::of(self.client_id_text())
     }
 
-    /// Returns the base offset that tells the client that no record's offset is known. Most libraries add each record's index
-    /// even to −1, so they get a number that stays negative.
+    /// Returns the base offset that tells the client that no record's offset is known. Most
+    /// libraries add each record's index even to −1, so they get a number that stays negative.
     pub(crate) fn unknown_offset(&self) -> i64 {
         match self.library() {
             Some(Library::Java | Library::KafkaPython) => -1,
@@ -105,7 +108,8 @@ impl ClientInfo {
         let known = self.client_id.as_deref().map(str::as_bytes);
         if known != client_id {
             let client_id = client_id.map(printable);
-            // An id with unprintable characters always differs from the stored one, so compare again after escaping.
+            // An id with unprintable characters always differs from the stored one, so compare
+            // again after escaping.
             if self.client_id != client_id {
                 self.client_id = client_id;
                 self.revision.increment();

@@ -1,6 +1,7 @@
 //! Reads Tokio's clock, which is the system's monotonic clock unless a test has paused it.
 //!
-//! Use these functions instead of [`Instant::now`] and [`Instant::elapsed`], so that the code also runs in simulated time.
+//! Use these functions instead of [`Instant::now`] and [`Instant::elapsed`], so that the code also
+//! runs in simulated time.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -16,8 +17,8 @@ pub(crate) fn since(earlier: Instant) -> Duration {
     now().saturating_duration_since(earlier)
 }
 
-/// Returns the Unix time of `earlier` in milliseconds. Only the store's wall clock is simulated, so no verdict may
-/// depend on this one.
+/// Returns the Unix time of `earlier` in milliseconds. Only the store's wall clock is simulated, so
+/// no verdict may depend on this one.
 pub(crate) fn unix_ms(earlier: Instant) -> i64 {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -1,8 +1,10 @@
-//! Moves bytes between one client and one broker, and passes the frames that matter to their handlers.
+//! Moves bytes between one client and one broker, and passes the frames that matter to their
+//! handlers.
 //!
-//! [`Session`] polls the two directions, [`requests`] and [`responses`], in turn within one task. They share a [`link`]
-//! without locks. [`dispatch`] maps API keys to handlers. Bytes are read into buffers that belong to the worker thread, and
-//! leave as slices of them, so an idle session holds no buffer.
+//! [`Session`] polls the two directions, [`requests`] and [`responses`], in turn within one task.
+//! They share a [`link`] without locks. [`dispatch`] maps API keys to handlers. Bytes are read into
+//! buffers that belong to the worker thread, and leave as slices of them, so an idle session holds
+//! no buffer.
 
 mod blocked;
 mod bootstrap;

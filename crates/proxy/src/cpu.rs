@@ -1,14 +1,16 @@
 //! Runs CPU-heavy work within the memory limit.
 //!
-//! Work of up to [`MAX_INLINE_BYTES`] runs on the connection's worker, in turns (`inline`). Longer work waits in one FIFO queue
-//! for a thread and for the decoders' memory. A connection has at most one job there, and its past jobs do not matter.
+//! Work of up to [`MAX_INLINE_BYTES`] runs on the connection's worker, in turns (`inline`). Longer
+//! work waits in one FIFO queue for a thread and for the decoders' memory. A connection has at most
+//! one job there, and its past jobs do not matter.
 //!
-//! The pools bound the queue only as far as a job is proportionate to its frame. Jobs that expand much more have a share of
-//! half the threads, so that a few small requests cannot keep the holders of the pools waiting.
+//! The pools bound the queue only as far as a job is proportionate to its frame. Jobs that expand
+//! much more have a share of half the threads, so that a few small requests cannot keep the holders
+//! of the pools waiting.
 //!
-//! Sizes are enforced, not trusted. A job that needs more memory or output than it has is given up, and starts again
-//! with more. It takes whatever the decoders lack from its request's [`Workspace`] first, so a thread never waits for
-//! memory.
+//! Sizes are enforced, not trusted. A job that needs more memory or output than it has is given up,
+//! and starts again with more. It takes whatever the decoders lack from its request's [`Workspace`]
+//! first, so a thread never waits for memory.
 
 pub(crate) mod blocking;
 mod inline;
@@ -33,16 +35,18 @@ pub(crate) use self::inline::{
 };
 use crate::memory::budget::{Budget, Lease, NoMemory, Workspace};
 
-/// The unit of the decoders' memory. One slot serves most jobs, and two hold a window of 8 MiB, which is the largest that
-/// clients use by default.
+/// The unit of the decoders' memory. One slot serves most jobs, and two hold a window of 8 MiB,
+/// which is the largest that clients use by default.
 const SLOT_BYTES: usize = 5 * 1024 * 1024;
 const MIN_SLOTS: usize = 2;
 /// The slots for the largest window that Kafka accepts.
 const MAX_WINDOW_SLOTS: usize = 26;
-/// The most that a job outside the share decodes: about 10 ms of the most expensive data, or a multiple of its frame.
+/// The most that a job outside the share decodes: about 10 ms of the most expensive data, or a
+/// multiple of its frame.
 const MIN_PROPORTIONATE_BYTES: u64 = 4608 * 1024;
 const MAX_PROPORTIONATE_RATIO: u64 = 16;
-/// The time that a job waits for a large pool that a stalled broker holds. It is below the request timeout of most clients.
+/// The time that a job waits for a large pool that a stalled broker holds. It is below the request
+/// timeout of most clients.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The threads. They end after ten idle seconds.
@@ -56,7 +60,8 @@ static THREADS: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
 /// The kind of client that work is done for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// A producer's work never runs inline here, because evaluating its request has used that allowance.
+    /// A producer's work never runs inline here, because evaluating its request has used that
+    /// allowance.
     Producer,
     Consumer,
 }
@@ -75,7 +80,8 @@ pub(crate) struct Cpu {
 }
 
 impl Cpu {
-    /// Allows two threads per core, so that long jobs share the cores with others, as far as `decoder_bytes` suffices.
+    /// Allows two threads per core, so that long jobs share the cores with others, as far as
+    /// `decoder_bytes` suffices.
     pub(crate) fn new(cores: usize, decoder_bytes: usize, budget: Arc<Budget>) -> Arc<Self> {
         let threads = cores.saturating_mul(2);
         let slot_count =
@@ -99,8 +105,8 @@ impl Cpu {
         }
     }
 
-    /// Returns whether the latest decode needs more memory than the limit will ever allow. The job then continues, and must
-    /// not use the result of that decode.
+    /// Returns whether the latest decode needs more memory than the limit will ever allow. The job
+    /// then continues, and must not use the result of that decode.
     pub(crate) fn skip_if_never_fits(&self, decoders: &mut Decoders) -> bool {
         let never_fits = matches!(
         decoders.shortage(),
@@ -123,7 +129,8 @@ pub(crate) struct Grant {
     place: Option<Place>,
 }
 
-/// The head of the queue. A job that starts again for a larger window keeps it, so that it does not wait twice.
+/// The head of the queue. A job that starts again for a larger window keeps it, so that it does not
+/// wait twice.
 struct Place {
     _share: Option<OwnedSemaphorePermit>,
     _turn: OwnedMutexGuard<()>,
@@ -164,7 +171,8 @@ impl CpuShare {
         }
     }
 
-    /// Waits for a thread whose decoders may use `needed_bytes`. A job without a `place` queues for one.
+    /// Waits for a thread whose decoders may use `needed_bytes`. A job without a `place` queues for
+    /// one.
     async fn acquire(
         &self,
         mut place: Option<Place>,
@@ -215,10 +223,11 @@ impl CpuShare {
         })
     }
 
-    /// Runs `work`, which is expected to process `bytes`. It runs again if its decodes were given up, so it must not keep
-    /// their results anywhere but in its return value.
+    /// Runs `work`, which is expected to process `bytes`. It runs again if its decodes were given
+    /// up, so it must not keep their results anywhere but in its return value.
     ///
-    /// Dropping the future stops the decodes. Until they have stopped, `work` keeps whatever it has captured.
+    /// Dropping the future stops the decodes. Until they have stopped, `work` keeps whatever it has
+    /// captured.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         role: Role,
@@ -316,8 +325,8 @@ impl Drop for Cancellation {
 /// Raises the calling thread's nice value. Only Linux has one per thread.
 #[cfg(target_os = "linux")]
 fn lower_priority() {
-    /// With every core decoding, this cuts a worker's p99 wake-up time from 3.7 ms to 0.2 ms. A decode still gets a
-    /// quarter of a core that it shares with a busy worker.
+    /// With every core decoding, this cuts a worker's p99 wake-up time from 3.7 ms to 0.2 ms. A
+    /// decode still gets a quarter of a core that it shares with a busy worker.
     const NICE_INCREMENT: i32 = 5;
     // A failure costs only latency.
     let _ = rustix::process::nice(NICE_INCREMENT);

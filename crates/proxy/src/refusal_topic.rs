@@ -1,7 +1,7 @@
 //! Writes each refusal to a topic (`refusals.topic`).
 //!
-//! Invariant: no request waits for these writes. Records that do not fit into the buffer or are not acknowledged are
-//! counted by reason.
+//! Invariant: no request waits for these writes. Records that do not fit into the buffer or are not
+//! acknowledged are counted by reason.
 
 use std::sync::Arc;
 
@@ -31,8 +31,8 @@ pub struct RefusalTopic {
 }
 
 impl RefusalTopic {
-    /// Creates the writer, which connects only once the control plane runs. `instance` names this process in the
-    /// records.
+    /// Creates the writer, which connects only once the control plane runs. `instance` names this
+    /// process in the records.
     pub(crate) fn new(
         topic: &str,
         instance: String,

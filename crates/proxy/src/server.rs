@@ -12,8 +12,8 @@
 //! | `worker-N` | runs sessions; a session stays on one worker |
 //! | `control-plane` | tracks topics, limits, families, broker health and claim margins |
 //!
-//! Signals, configuration reloads and the admin server are left to the caller. These modules may use the rest of the
-//! crate, but the rest of the crate must not use them.
+//! Signals, configuration reloads and the admin server are left to the caller. These modules may
+//! use the rest of the crate, but the rest of the crate must not use them.
 
 mod build;
 mod claim_margins;
@@ -52,7 +52,8 @@ use crate::cpu::{SharedScratch, use_scratch};
 use crate::memory::resources::Resources;
 use crate::shared::Shared;
 
-/// The time that shutdown waits for the threads to exit. A thread that is still busy exits on its own afterwards.
+/// The time that shutdown waits for the threads to exit. A thread that is still busy exits on its
+/// own afterwards.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A proxy whose sockets are bound, but which neither accepts clients nor contacts the cluster yet.
@@ -80,8 +81,9 @@ pub struct Server {
 pub struct StartOptions {
     /// The maximum number of concurrent client connections.
     pub max_connections: usize,
-    /// Whether to track families, broker health and claim margins in addition to topics and limits. These monitors open
-    /// their own broker connections, so a test that scripts every connection can turn them off. Readiness depends on them.
+    /// Whether to track families, broker health and claim margins in addition to topics and limits.
+    /// These monitors open their own broker connections, so a test that scripts every connection
+    /// can turn them off. Readiness depends on them.
     pub monitors: bool,
 }
 
@@ -96,13 +98,15 @@ impl StartOptions {
 }
 
 impl Server {
-    /// Builds the shared state, binds the sockets and starts `workers` idle worker threads (by default, one per core, as
-    /// far as the memory limit allows).
+    /// Builds the shared state, binds the sockets and starts `workers` idle worker threads (by
+    /// default, one per core, as far as the memory limit allows).
     ///
-    /// The sockets belong to the current runtime, which must keep running for as long as the server does.
+    /// The sockets belong to the current runtime, which must keep running for as long as the server
+    /// does.
     ///
     /// # Errors
-    /// Fails if the configuration refers to something unusable, an address cannot be bound or a thread cannot be started.
+    /// Fails if the configuration refers to something unusable, an address cannot be bound or a
+    /// thread cannot be started.
     pub async fn bind(config: &Config, workers: Option<usize>) -> Result<Self, StartError> {
         let threads = Threads::default();
         let shared = build(config)?;
@@ -132,10 +136,12 @@ impl Server {
         &self.workers
     }
 
-    /// Starts the control plane and begins to accept clients. Call this on the runtime that called [`Server::bind`].
+    /// Starts the control plane and begins to accept clients. Call this on the runtime that called
+    /// [`Server::bind`].
     ///
     /// # Errors
-    /// Fails if the control plane's thread cannot be started. An unreachable cluster is not an error.
+    /// Fails if the control plane's thread cannot be started. An unreachable cluster is not an
+    /// error.
     pub fn start(self, options: StartOptions) -> io::Result<RunningServer> {
         let stop = self.threads.stop_token();
         let accepting = stop.child_token();
@@ -182,7 +188,8 @@ fn start_workers(
     workers.collect()
 }
 
-/// A proxy that serves clients. Dropping it closes all connections and stops its threads, without waiting for them.
+/// A proxy that serves clients. Dropping it closes all connections and stops its threads, without
+/// waiting for them.
 #[must_use = "dropping a server stops it"]
 pub struct RunningServer {
     shared: Arc<Shared>,
@@ -209,16 +216,18 @@ impl RunningServer {
         &self.sessions
     }
 
-    /// Stops accepting clients and reports the proxy as not ready. Each session ends once its in-flight requests are
-    /// answered. Returns immediately.
+    /// Stops accepting clients and reports the proxy as not ready. Each session ends once its
+    /// in-flight requests are answered. Returns immediately.
     pub fn drain(&self) {
         self.shared.is_draining.store(true, Ordering::Relaxed);
         self.accepting.cancel();
     }
 
-    /// Drains for up to `drain_timeout`, flushes pending uploads, refusals and log summaries, and stops the threads.
+    /// Drains for up to `drain_timeout`, flushes pending uploads, refusals and log summaries, and
+    /// stops the threads.
     ///
-    /// Sessions that outlast the timeout are closed. A decode that is still running is not waited for.
+    /// Sessions that outlast the timeout are closed. A decode that is still running is not waited
+    /// for.
     pub async fn shutdown(self, drain_timeout: Duration) {
         self.drain();
         self.sessions.close();

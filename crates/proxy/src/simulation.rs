@@ -1,4 +1,5 @@
-//! Runs the production code on an in-memory network with a paused clock, and checks the recorded history of each run.
+//! Runs the production code on an in-memory network with a paused clock, and checks the recorded
+//! history of each run.
 //!
 //! ```text
 //! seed ──generator──> Scenario ──run──> History ──checks──> report
@@ -8,12 +9,14 @@
 //!                                   operator ── store
 //! ```
 //!
-//! Only the sockets, the clocks, the threads, the store's client and the peers are replaced. [`seam`] provides the hooks that the
-//! production code calls. Simulated sockets have no file descriptor and cannot be spliced, so the proxy copies their bytes, as it
-//! does for TLS. TLS and logins are not simulated.
+//! Only the sockets, the clocks, the threads, the store's client and the peers are replaced.
+//! [`seam`] provides the hooks that the production code calls. Simulated sockets have no file
+//! descriptor and cannot be spliced, so the proxy copies their bytes, as it does for TLS. TLS and
+//! logins are not simulated.
 //!
-//! A run is reproducible because it has one thread. The production code must therefore read the time through [`crate::clock`],
-//! make every `select!` biased, and let no decision depend on the order of a hash map.
+//! A run is reproducible because it has one thread. The production code must therefore read the
+//! time through [`crate::clock`], make every `select!` biased, and let no decision depend on the
+//! order of a hash map.
 
 mod broker;
 mod checks;

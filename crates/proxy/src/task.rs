@@ -2,8 +2,8 @@
 
 use tokio::task::JoinHandle;
 
-/// Runs `work` as a task of the current thread. Use this instead of [`tokio::spawn`], so that the task also ends with its
-/// thread in a simulation.
+/// Runs `work` as a task of the current thread. Use this instead of [`tokio::spawn`], so that the
+/// task also ends with its thread in a simulation.
 pub(crate) fn spawn<F>(work: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,

@@ -14,7 +14,8 @@ pub(crate) fn pools(limit: &str) -> (Arc<Budget>, Arc<Cpu>) {
     (Arc::clone(&shared.budget), Arc::clone(&shared.cpu))
 }
 
-/// Returns the shared state of a proxy with this configuration. The configured cluster does not exist.
+/// Returns the shared state of a proxy with this configuration. The configured cluster does not
+/// exist.
 pub(crate) fn shared(yaml: &str) -> Arc<Shared> {
     let config = config(yaml).unwrap_or_else(|mistakes| panic!("{mistakes}"));
     crate::build(&config).unwrap()

@@ -1,8 +1,8 @@
-//! Caches the policy, limits and metrics of the topics that one connection uses, so that they are resolved once per
-//! topic instead of once per request.
+//! Caches the policy, limits and metrics of the topics that one connection uses, so that they are
+//! resolved once per topic instead of once per request.
 //!
-//! A cached handle is resolved again when its topic, a member of the topic's family or the broker is retired, or when
-//! its counters have been evicted.
+//! A cached handle is resolved again when its topic, a member of the topic's family or the broker
+//! is retired, or when its counters have been evicted.
 
 mod learned;
 
@@ -29,11 +29,12 @@ use crate::shared::Shared;
 /// The maximum number of cached topics, by name and by id. Above it, each new topic evicts another.
 const MAX_TOPICS: usize = 4096;
 
-/// The maximum number of names unknown to the control plane that stay cached between requests. Any client can invent
-/// names; one that uses more has them resolved again for each request.
+/// The maximum number of names unknown to the control plane that stay cached between requests. Any
+/// client can invent names; one that uses more has them resolved again for each request.
 const MAX_UNKNOWN_TOPICS: usize = 256;
 
-/// The maximum number of unknown topic ids that wait for a lookup on the connection. The rest are noted again later.
+/// The maximum number of unknown topic ids that wait for a lookup on the connection. The rest are
+/// noted again later.
 const MAX_UNKNOWN_IDS: usize = 256;
 
 /// The approximate overhead of one map entry, including the key and the allocator's bookkeeping.
@@ -54,9 +55,11 @@ pub(crate) struct TopicHandle {
     metrics_epoch: u32,
     /// The control plane's entry for the topic; `None` while it knows no such topic.
     pub known: Option<Arc<sizegate_cluster::Topic>>,
-    /// The family members whose limits apply, in the order of [`TopicPolicy::members`]; `None` for a deleted one.
+    /// The family members whose limits apply, in the order of [`TopicPolicy::members`]; `None` for
+    /// a deleted one.
     members: Box<[Option<Arc<sizegate_cluster::Topic>>]>,
-    /// The broker whose limits apply; `None` if the broker is unknown or the connection is not to a specific one.
+    /// The broker whose limits apply; `None` if the broker is unknown or the connection is not to a
+    /// specific one.
     node: Option<Arc<sizegate_cluster::Node>>,
     /// The id of the connection's broker, if it is a specific one.
     node_id: Option<i32>,
@@ -65,12 +68,14 @@ pub(crate) struct TopicHandle {
     /// Produced records with the ticket header must be verified.
     pub verifies_tickets: bool,
     redemption: Redemption,
-    /// Set if the two fields above would change once the topic holds tickets: the generation at which it held none.
+    /// Set if the two fields above would change once the topic holds tickets: the generation at
+    /// which it held none.
     without_tickets_at: Option<u64>,
 }
 
 impl TopicHandle {
-    /// Returns whether to advise diverting this topic's records, for a producer without sequence numbers.
+    /// Returns whether to advise diverting this topic's records, for a producer without sequence
+    /// numbers.
     pub(crate) fn is_diverting_advisable(
         &self,
         framework: Option<sizegate_policy::Framework>,
@@ -98,7 +103,8 @@ impl TopicHandle {
         ])
     }
 
-    /// Returns the counters for a refusal. Unlike `metrics`, they have the topic's own label whenever one can be freed.
+    /// Returns the counters for a refusal. Unlike `metrics`, they have the topic's own label
+    /// whenever one can be freed.
     pub(crate) fn refusal_metrics(&self, shared: &Shared) -> Arc<TopicMetrics> {
         let known = self.known.as_ref();
         let label = known.map_or(sizegate_telemetry::OTHER, |known| &known.name);
@@ -113,7 +119,8 @@ impl TopicHandle {
             .map(LearnedBatchLimit::own)
     }
 
-    /// Returns whichever of `max.message.bytes` and `segment.bytes` is not the topic's limit `own`, as last read.
+    /// Returns whichever of `max.message.bytes` and `segment.bytes` is not the topic's limit `own`,
+    /// as last read.
     pub(crate) fn limit_behind(&self, own: LearnedBatchLimit) -> Option<LearnedBatchLimit> {
         let mut limits = Arc::unwrap_or_clone(self.known.as_ref()?.learned()?);
         match own.source {
@@ -148,13 +155,14 @@ impl TopicHandle {
             .compression_type_at(self.node.as_deref())
     }
 
-    /// Returns whether the broker rewrites a batch with this codec before storing it, because the topic has its own
-    /// `compression.type` or may have one. The cached setting is good enough: rewriting changes the size only of
-    /// batches that no common client produces.
+    /// Returns whether the broker rewrites a batch with this codec before storing it, because the
+    /// topic has its own `compression.type` or may have one. The cached setting is good enough:
+    /// rewriting changes the size only of batches that no common client produces.
     pub(crate) fn is_rewritten(&self, codec: Option<Codec>) -> bool {
         match self.compression_type() {
             Some(CompressionType::Producer) => false,
-            // A batch already in the topic's codec is rewritten only if its offsets are not consecutive.
+            // A batch already in the topic's codec is rewritten only if its offsets are not
+            // consecutive.
             Some(CompressionType::Stored(stored)) => codec != Some(stored) || stored != Codec::None,
             None => true,
         }
@@ -165,7 +173,8 @@ impl TopicHandle {
         self.redemption
     }
 
-    /// Returns what is needed to redeem the topic's tickets, unless they are never redeemed for this client.
+    /// Returns what is needed to redeem the topic's tickets, unless they are never redeemed for
+    /// this client.
     pub(crate) fn claim_topic(&self, shared: &Shared) -> Option<Arc<ClaimTopic>> {
         ClaimTopic::new(
             &self.name,
@@ -182,8 +191,9 @@ impl TopicHandle {
         members.find(|known| &*known.name == name)
     }
 
-    /// Returns whether the topic's own limit applies and must be looked up, because the topic or its limit at this
-    /// broker is unknown. An unknown limit is reported only once, because sizegate may lack the permission to read it.
+    /// Returns whether the topic's own limit applies and must be looked up, because the topic or
+    /// its limit at this broker is unknown. An unknown limit is reported only once, because
+    /// sizegate may lack the permission to read it.
     pub(crate) fn take_lookup_request(&self) -> bool {
         if !self.needs_lookup() {
             return false;
@@ -200,8 +210,8 @@ impl TopicHandle {
         self.policy.inherits && (self.known.is_none() || !self.was_looked_up.load(Relaxed))
     }
 
-    /// Returns whether a batch's header can be enough for its verdict: the topic needs no lookup, codec check, inherited limit,
-    /// offloading or ticket verification.
+    /// Returns whether a batch's header can be enough for its verdict: the topic needs no lookup,
+    /// codec check, inherited limit, offloading or ticket verification.
     pub(crate) fn allows_fast_path(&self) -> bool {
         self.known.is_some()
             && !self.needs_lookup()
@@ -211,8 +221,9 @@ impl TopicHandle {
             && !self.verifies_tickets
     }
 
-    /// Returns whether everything that the handle was resolved from is still current: the topic (which may have been
-    /// deleted, recreated or only just discovered), its family members, the broker and the counters.
+    /// Returns whether everything that the handle was resolved from is still current: the topic
+    /// (which may have been deleted, recreated or only just discovered), its family members, the
+    /// broker and the counters.
     fn is_current(&self, shared: &Shared) -> bool {
         let is_known = match &self.known {
             Some(known) => !known.is_retired(),
@@ -329,8 +340,8 @@ impl TopicCache {
         }
     }
 
-    /// Clears the cache if the policy has changed, or if different rules now match the client. The client is examined
-    /// only if a rule selects by client.
+    /// Clears the cache if the policy has changed, or if different rules now match the client. The
+    /// client is examined only if a rule selects by client.
     pub(crate) fn follow(&mut self, policy: &Arc<Policy>, client: &ClientInfo) {
         if self
             .policy
@@ -369,7 +380,8 @@ impl TopicCache {
         self.bytes
     }
 
-    /// Takes the ids that must be looked up on this connection. Returns none within `interval` of the last ones.
+    /// Takes the ids that must be looked up on this connection. Returns none within `interval` of
+    /// the last ones.
     pub(crate) fn take_unknown_ids(&mut self, now: Instant, interval: Duration) -> Vec<Uuid> {
         let is_recent = |at| now.saturating_duration_since(at) < interval;
         if self.unknown_ids.is_empty() || self.unknown_ids_taken_at.is_some_and(is_recent) {
@@ -529,8 +541,9 @@ fn entry_bytes(key: &[u8], handle: &TopicHandle) -> usize {
     total([ENTRY_BYTES, key.len(), handle.memory_bytes()])
 }
 
-/// Chooses the entry to evict for a new key: its predecessor, or else the last entry. A client with more topics than
-/// the cache holds cycles through them, so evicting the oldest would evict each topic just before its next use.
+/// Chooses the entry to evict for a new key: its predecessor, or else the last entry. A client with
+/// more topics than the cache holds cycles through them, so evicting the oldest would evict each
+/// topic just before its next use.
 fn eviction_victim<K: Ord + Clone + Borrow<Q>, Q: Ord + ?Sized>(
     topics: &BTreeMap<K, Arc<TopicHandle>>,
     new_key: &Q,
@@ -543,7 +556,8 @@ fn eviction_victim<K: Ord + Clone + Borrow<Q>, Q: Ord + ?Sized>(
     Some(key.clone())
 }
 
-/// Returns whether a topic name is legal, as `org.apache.kafka.common.internals.Topic.isValid` does.
+/// Returns whether a topic name is legal, as `org.apache.kafka.common.internals.Topic.isValid`
+/// does.
 fn is_legal(name: &str) -> bool {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     !name.is_empty()
@@ -610,7 +624,8 @@ mod tests {
         let handle = resolve(&mut cache, &shared, "t1");
         cache.insert_by_name(b"t1", &handle);
         assert_eq!((cache.bytes, cache.unknown), (sum(&cache), MAX_TOPICS));
-        // The estimated size per topic must be plausible for a name, a rule's limits and entries in two trees.
+        // The estimated size per topic must be plausible for a name, a rule's limits and entries in
+        // two trees.
         assert!(cache.bytes / MAX_TOPICS > 400 && cache.bytes / MAX_TOPICS < 1200);
         cache.release();
         assert_eq!((cache.bytes, cache.unknown, cache.by_name.len()), (0, 0, 0));

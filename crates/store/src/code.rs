@@ -1,8 +1,10 @@
-//! Parses the error codes of S3, Azure Blob Storage and Google Cloud Storage. No other module compares their text.
+//! Parses the error codes of S3, Azure Blob Storage and Google Cloud Storage. No other module
+//! compares their text.
 
 use sizegate_ticket::FailureClass;
 
-/// A store error code that affects how a failure is handled. Codes that are handled alike share a variant.
+/// A store error code that affects how a failure is handled. Codes that are handled alike share a
+/// variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreCode {
     /// The store is overloaded or has an internal error.
@@ -40,7 +42,8 @@ pub enum StoreCode {
 }
 
 impl StoreCode {
-    /// Parses the `code` of a [`Failure`](crate::Failure). Returns `None` if the code needs no special handling.
+    /// Parses the `code` of a [`Failure`](crate::Failure). Returns `None` if the code needs no
+    /// special handling.
     pub(crate) fn parse(code: &str) -> Option<Self> {
         Some(match code {
             "SlowDown"

@@ -1,10 +1,11 @@
 //! Avoids hashing a large object twice, by giving S3 the SHA-256 that was computed for the ticket.
 //!
-//! `object_store` hashes every payload, for the request signature and the checksum header, on the thread that runs all
-//! store requests. The ticket's digest has already been computed on another thread.
+//! `object_store` hashes every payload, for the request signature and the checksum header, on the
+//! thread that runs all store requests. The ticket's digest has already been computed on another
+//! thread.
 //!
-//! Invariant: a known digest is reused only for the exact memory range that it was computed from, which is kept alive
-//! and immutable. All other data is hashed.
+//! Invariant: a known digest is reused only for the exact memory range that it was computed from,
+//! which is kept alive and immutable. All other data is hashed.
 
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
@@ -37,7 +38,8 @@ impl KnownDigest {
         KNOWN.scope(self, sending).await
     }
 
-    /// Returns the known digest of `data`. Slices are compared by address and length, not by content.
+    /// Returns the known digest of `data`. Slices are compared by address and length, not by
+    /// content.
     fn of(data: &[u8]) -> Option<Self> {
         let is_same = |known: &Self| std::ptr::eq(data, &known.bytes[..]);
         let known = |known: &Self| is_same(known).then(|| known.clone());
@@ -45,8 +47,8 @@ impl KnownDigest {
     }
 }
 
-/// A crypto provider for `object_store` that reuses known digests. It supports only what S3 needs, which excludes RSA
-/// signatures.
+/// A crypto provider for `object_store` that reuses known digests. It supports only what S3 needs,
+/// which excludes RSA signatures.
 #[derive(Debug)]
 pub(crate) struct DigestProvider;
 

@@ -1,13 +1,16 @@
 //! Erases objects, and tells an erased value from a lost one.
 //!
-//! An erasure leaves a marker with the content `{"through": MILLISECONDS}` in the object's own store. The marker is
-//! younger than the object, so a lifecycle rule cannot expire it before the object would have expired.
+//! An erasure leaves a marker with the content `{"through": MILLISECONDS}` in the object's own
+//! store. The marker is younger than the object, so a lifecycle rule cannot expire it before the
+//! object would have expired.
 //!
 //! Invariants:
 //!
-//! * The marker is written before the object is deleted, so an interrupted erasure never looks like a loss.
+//! * The marker is written before the object is deleted, so an interrupted erasure never looks like
+//!   a loss.
 //! * An erased key is never written again: a later copy of the value gets another name.
-//! * A marker covers only the tickets that were issued until the erasure ended, because release 0.2.0 does write such keys.
+//! * A marker covers only the tickets that were issued until the erasure ended, because release
+//!   0.2.0 does write such keys.
 
 use std::time::Duration;
 
@@ -19,8 +22,9 @@ use crate::markers::{MAX_MARKER_BYTES, unix_millis};
 use crate::store::Store;
 use crate::system;
 
-/// The time for which an erasure continues after its last deletion. An upload may rely on another upload's result only
-/// if that one began less than this long ago, so no ticket that is issued after an erasure names the erased object.
+/// The time for which an erasure continues after its last deletion. An upload may rely on another
+/// upload's result only if that one began less than this long ago, so no ticket that is issued
+/// after an erasure names the erased object.
 pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// The maximum by which a ticket's time may move a marker into the future. That time is not signed.
@@ -45,11 +49,11 @@ pub struct ErasureOutcome {
 }
 
 impl Store {
-    /// Records the erasure of an object, and deletes the object and its copy in the trash. It is safe to repeat, and
-    /// also works for an object that is already lost.
+    /// Records the erasure of an object, and deletes the object and its copy in the trash. It is
+    /// safe to repeat, and also works for an object that is already lost.
     ///
-    /// `newest_ticket_ms` is the time of the object's newest ticket. That ticket is covered even if the clock of the
-    /// replica that issued it is ahead.
+    /// `newest_ticket_ms` is the time of the object's newest ticket. That ticket is covered even if
+    /// the clock of the replica that issued it is ahead.
     ///
     /// # Errors
     /// The object or its copy may still exist.
@@ -89,7 +93,8 @@ impl Store {
         Ok(through_ms.is_some_and(|through_ms| ticket.at_ms.unwrap_or(0) <= through_ms))
     }
 
-    /// Returns the Unix time in milliseconds up to which an object's tickets are erased, if it was ever erased.
+    /// Returns the Unix time in milliseconds up to which an object's tickets are erased, if it was
+    /// ever erased.
     ///
     /// # Errors
     /// The marker could not be read.
@@ -105,7 +110,8 @@ impl Store {
         parsed.map(|ErasureMarker { through }| Some(through))
     }
 
-    /// Deletes what interrupted writes of an object have left in a directory: files named `KEY#N`, which listings hide.
+    /// Deletes what interrupted writes of an object have left in a directory: files named `KEY#N`,
+    /// which listings hide.
     fn delete_staging_files(&self, key: &ObjectKey) -> Result<(), Failure> {
         let (Some(directory), Some((folder, name))) = (&self.directory, key.key().rsplit_once('/'))
         else {
@@ -122,7 +128,8 @@ impl Store {
         deleted.map_err(|error| Failure::new(FailureClass::Config, "StoreError", error))
     }
 
-    /// Writes the marker with the current time or `at_least_ms`, whichever is later, and returns that time.
+    /// Writes the marker with the current time or `at_least_ms`, whichever is later, and returns
+    /// that time.
     async fn mark_erased(&self, key: &ObjectKey, at_least_ms: u64) -> Result<u64, Failure> {
         let through = unix_millis(system::wall_time()).max(at_least_ms);
         let content = serde_json::to_vec(&ErasureMarker { through }).unwrap_or_default();

@@ -1,7 +1,8 @@
 //! Classifies store errors by their type and error code, never by their text.
 //!
-//! The HTTP status is not enough: S3 returns 404 for both a missing key and a missing bucket, and so does an ingress
-//! without a route. An object counts as missing only when the store's own error code says so.
+//! The HTTP status is not enough: S3 returns 404 for both a missing key and a missing bucket, and
+//! so does an ingress without a route. An object counts as missing only when the store's own error
+//! code says so.
 
 use std::error::Error as _;
 use std::fmt;
@@ -19,8 +20,8 @@ use crate::transport::{Attempt, ErrorResponse};
 pub struct Failure {
     /// The kind of failure, which decides how it is handled.
     pub class: FailureClass,
-    /// The store's error code or, if it sent none, a short name for the cause. Branch on [`Failure::store_code`], not
-    /// on this text.
+    /// The store's error code or, if it sent none, a short name for the cause. Branch on
+    /// [`Failure::store_code`], not on this text.
     pub code: String,
     /// The details, for the log. They never contain a secret.
     pub text: String,
@@ -34,7 +35,8 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// The maximum length of an error's message, and of its cause, in [`Failure::text`]. A response body may be a whole HTML page.
+/// The maximum length of an error's message, and of its cause, in [`Failure::text`]. A response
+/// body may be a whole HTML page.
 const MAX_TEXT_CHARS: usize = 400;
 
 impl Failure {
@@ -62,7 +64,8 @@ impl Failure {
         StoreCode::parse(&self.code)
     }
 
-    /// Describes the failure for readers who may not see the log. URLs are omitted, because they may be signed.
+    /// Describes the failure for readers who may not see the log. URLs are omitted, because they
+    /// may be signed.
     pub fn without_urls(&self) -> String {
         let text = self.to_string();
         Vec::from_iter(text.split(' ').filter(|word| !word.contains("://"))).join(" ")
@@ -100,10 +103,12 @@ impl Failure {
         )
     }
 
-    /// Classifies an error. Call it within the attempt that failed, which holds the store's response.
+    /// Classifies an error. Call it within the attempt that failed, which holds the store's
+    /// response.
     pub(crate) fn of(error: &Error) -> Self {
         let details = ErrorDetails::of(error);
-        // After its message, an S3 error document repeats parts of the request, such as the session token.
+        // After its message, an S3 error document repeats parts of the request, such as the session
+        // token.
         let text = error.to_string();
         let text = text.split_inclusive("</Message>").next();
         let mut failure = Self::new(
@@ -123,8 +128,8 @@ impl Failure {
         failure
     }
 
-    /// Returns whether the store reports that the object already exists. S3's 409 does not count: it only means that
-    /// another write is in progress.
+    /// Returns whether the store reports that the object already exists. S3's 409 does not count:
+    /// it only means that another write is in progress.
     pub(crate) fn is_already_stored(&self, error: &Error) -> bool {
         matches!(
             error,

@@ -1,13 +1,16 @@
 //! Reads and writes marker objects, which record in the store how the store has been used.
 //!
-//! * `CLUSTER/TOPIC/=topic` exists for each topic that has held a ticket. It keeps the topic's prefix visible after its
-//!   objects have expired, and contains `{"since": MILLISECONDS}`, the time of the topic's first ticket in this store.
-//!   An empty marker means that this time is unknown.
-//! * `CLUSTER/=keys/ID.FINGERPRINT` is empty. Its modification time is when that key last signed a ticket.
+//! * `CLUSTER/TOPIC/=topic` exists for each topic that has held a ticket. It keeps the topic's
+//!   prefix visible after its objects have expired, and contains `{"since": MILLISECONDS}`, the
+//!   time of the topic's first ticket in this store. An empty marker means that this time is
+//!   unknown.
+//! * `CLUSTER/=keys/ID.FINGERPRINT` is empty. Its modification time is when that key last signed a
+//!   ticket.
 //!
 //! The reference store has markers of its own, which never expire.
 //!
-//! Earlier releases wrote no markers, so any object below a topic's prefix also shows that the topic holds tickets.
+//! Earlier releases wrote no markers, so any object below a topic's prefix also shows that the
+//! topic holds tickets.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,7 +22,8 @@ use sizegate_ticket::{FailureClass, Namespace, ObjectKey, UsedKey};
 use crate::failure::Failure;
 use crate::store::{PutOutcome, Reuse, Store};
 
-/// Topic markers are written again at this age, well before the shortest lifecycle rule (one day) expires them.
+/// Topic markers are written again at this age, well before the shortest lifecycle rule (one day)
+/// expires them.
 pub(crate) const TOPIC_RENEWAL: Duration = Duration::from_hours(6);
 /// The marker of a key that is still signing is written again at this age.
 pub(crate) const KEY_RENEWAL: Duration = Duration::from_hours(1);
@@ -35,7 +39,8 @@ pub(crate) fn unix_millis(at: SystemTime) -> u64 {
 /// The content of a topic's marker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TopicMarker {
-    /// The store has held the topic's objects since this Unix time in milliseconds; 0 if that is unknown.
+    /// The store has held the topic's objects since this Unix time in milliseconds; 0 if that is
+    /// unknown.
     pub since: u64,
 }
 
@@ -94,7 +99,8 @@ impl Store {
         })
     }
 
-    /// Writes a topic's marker, unless a recent one exists. Without `may_replace`, any existing one is kept.
+    /// Writes a topic's marker, unless a recent one exists. Without `may_replace`, any existing one
+    /// is kept.
     pub(crate) async fn write_topic_marker(
         &self,
         marker: &ObjectKey,

@@ -29,15 +29,16 @@ pub(crate) const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
 pub struct RetryPolicy {
     /// The maximum number of attempts. At least one is always made.
     pub attempts: u32,
-    /// The maximum delay after the first attempt, which doubles after each further one. The actual delay is drawn
-    /// uniformly from zero to that maximum (full jitter), so that a recovering store is not hit by all clients at once.
+    /// The maximum delay after the first attempt, which doubles after each further one. The actual
+    /// delay is drawn uniformly from zero to that maximum (full jitter), so that a recovering store
+    /// is not hit by all clients at once.
     pub first_pause: Duration,
     /// The upper bound for any delay.
     pub longest_pause: Duration,
     /// An attempt times out when it makes no progress for this long.
     pub attempt: Duration,
-    /// The rate in bytes per second that is assumed for data whose progress cannot be observed, such as the part of an
-    /// upload that waits in socket buffers.
+    /// The rate in bytes per second that is assumed for data whose progress cannot be observed,
+    /// such as the part of an upload that waits in socket buffers.
     pub least_rate_bytes: u32,
 }
 
@@ -54,7 +55,8 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Returns how long an attempt may go without progress while `bytes` are being transferred unobserved.
+    /// Returns how long an attempt may go without progress while `bytes` are being transferred
+    /// unobserved.
     fn stall_timeout(&self, bytes: usize) -> Duration {
         let millis = (bytes as u64).saturating_mul(1_000);
         let millis = millis
@@ -63,8 +65,8 @@ impl RetryPolicy {
         self.attempt.saturating_add(Duration::from_millis(millis))
     }
 
-    /// Runs an operation and retries transient failures with backoff. `bytes` is the amount of data whose progress
-    /// cannot be observed.
+    /// Runs an operation and retries transient failures with backoff. `bytes` is the amount of data
+    /// whose progress cannot be observed.
     pub(crate) async fn run<T, F>(
         &self,
         bytes: usize,
@@ -88,9 +90,10 @@ impl RetryPolicy {
         }
     }
 
-    /// Like [`Self::run`], within a concurrency limit. Only the first attempt and those that ran alone count
-    /// towards `attempts`, so that concurrent requests cannot make the operation fail. Once another operation has used up its
-    /// attempts in that way, all attempts count until the store answers again.
+    /// Like [`Self::run`], within a concurrency limit. Only the first attempt and those that ran
+    /// alone count towards `attempts`, so that concurrent requests cannot make the operation fail.
+    /// Once another operation has used up its attempts in that way, all attempts count until the
+    /// store answers again.
     pub(crate) async fn run_within<T, F>(
         &self,
         limit: &ConcurrencyLimit,
@@ -100,7 +103,8 @@ impl RetryPolicy {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        // There is no jitter, so that the pauses are long enough for a store's per-second rate limit to reset.
+        // There is no jitter, so that the pauses are long enough for a store's per-second rate
+        // limit to reset.
         let mut backoff = Backoff::new(self.first_pause, self.longest_pause);
         let mut attempts = 0_u32;
         let mut counted = 0_u32;
@@ -118,7 +122,8 @@ impl RetryPolicy {
             if failure == Failure::timeout() {
                 permit.timed_out();
             } else if is_first {
-                // Only the first failure lowers the limit, because a repeated one may affect only this object.
+                // Only the first failure lowers the limit, because a repeated one may affect only
+                // this object.
                 permit.throttled(Duration::ZERO);
             }
             let is_conclusive = permit.is_conclusive();
@@ -139,7 +144,8 @@ impl RetryPolicy {
             }
             drop(permit);
             sleep(pause).await;
-            // The last attempts take the whole limit to run alone. Operations that keep failing would otherwise overlap forever.
+            // The last attempts take the whole limit to run alone. Operations that keep failing
+            // would otherwise overlap forever.
             let needs_whole_limit = attempts.saturating_add(1) >= self.attempts;
             let amount = if needs_whole_limit {
                 CONCURRENCY_BOUNDS.largest
@@ -155,7 +161,8 @@ impl RetryPolicy {
         bytes: usize,
         operation: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        // Tokio panics if it cannot start a thread for a file operation, which must not end a periodic task.
+        // Tokio panics if it cannot start a thread for a file operation, which must not end a
+        // periodic task.
         let attempt = AssertUnwindSafe(operation).catch_unwind();
         match Attempt::run(self.stall_timeout(bytes), attempt).await {
             Some(Ok(result)) => result,

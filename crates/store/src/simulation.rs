@@ -1,7 +1,8 @@
 //! Lets tests run this crate in simulated time.
 //!
-//! On a thread that has called [`install`], every store is the given client, the wall clock follows Tokio's clock, and the
-//! thread of a [`StoreService`](crate::StoreService) is a task. Other threads are not affected.
+//! On a thread that has called [`install`], every store is the given client, the wall clock follows
+//! Tokio's clock, and the thread of a [`StoreService`](crate::StoreService) is a task. Other
+//! threads are not affected.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ pub fn install(client: Arc<dyn ObjectStore>, wall_time: SystemTime) {
     }));
 }
 
-/// Returns the time of the simulated wall clock, or `None` if the current thread runs no simulation.
+/// Returns the time of the simulated wall clock, or `None` if the current thread runs no
+/// simulation.
 pub fn wall_time() -> Option<SystemTime> {
     SIMULATION.with_borrow(|simulation| {
         let simulation = simulation.as_ref()?;
@@ -43,8 +45,8 @@ pub fn wall_time() -> Option<SystemTime> {
     })
 }
 
-/// Waits until the latest service's thread has exited, because [`StoreService::finish`](crate::StoreService::finish) cannot
-/// block in a simulation.
+/// Waits until the latest service's thread has exited, because
+/// [`StoreService::finish`](crate::StoreService::finish) cannot block in a simulation.
 pub async fn join_thread() {
     THREAD.with_borrow(Clone::clone).cancelled_owned().await;
 }
@@ -62,7 +64,8 @@ pub(crate) fn client() -> Option<Arc<dyn ObjectStore>> {
     SIMULATION.with_borrow(|simulation| Some(Arc::clone(&simulation.as_ref()?.client)))
 }
 
-/// Runs the `main` future of a service's thread as a task. The thread's other tasks are dropped when it completes.
+/// Runs the `main` future of a service's thread as a task. The thread's other tasks are dropped
+/// when it completes.
 pub(crate) fn spawn_thread(main: impl Future<Output = ()> + Send + 'static) {
     let thread = CancellationToken::new();
     THREAD.set(thread.clone());

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //!
-//! * An object that is reported as stored exists, is complete, and is recent enough to outlive its ticket.
+//! * An object that is reported as stored exists, is complete, and is recent enough to outlive its
+//!   ticket.
 //! * A value that is returned matches its ticket.
 //! * A request that makes no progress times out.
 
@@ -120,7 +121,8 @@ impl Store {
         Arc::clone(&self.backend.load().client)
     }
 
-    /// Makes this store and all its clones send new requests as `reopened` does, for example with new credentials.
+    /// Makes this store and all its clones send new requests as `reopened` does, for example with
+    /// new credentials.
     pub fn reconnect_as(&self, reopened: &Self) {
         self.backend.store(reopened.backend.load_full());
     }
@@ -131,14 +133,15 @@ impl Store {
         self
     }
 
-    /// Adds a concurrency limit for a command, which adapts to the store's capacity. Every operation that has been started
-    /// must be polled, because it may hold a permit.
+    /// Adds a concurrency limit for a command, which adapts to the store's capacity. Every
+    /// operation that has been started must be polled, because it may hold a permit.
     pub fn with_concurrency_limit(mut self) -> Self {
         self.concurrency = Some(Arc::new(ConcurrencyLimit::new(CONCURRENCY_BOUNDS)));
         self
     }
 
-    /// Runs an operation, and retries transient failures. `bytes` is the amount of data whose progress cannot be observed.
+    /// Runs an operation, and retries transient failures. `bytes` is the amount of data whose
+    /// progress cannot be observed.
     pub(crate) async fn run<T, F>(
         &self,
         bytes: usize,

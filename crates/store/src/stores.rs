@@ -5,7 +5,8 @@ use sizegate_ticket::{FailureClass, StoreKind};
 use crate::failure::Failure;
 use crate::store::Store;
 
-/// One item for `claim_check.store`, and one for `claim_check.reference_store` if that is configured.
+/// One item for `claim_check.store`, and one for `claim_check.reference_store` if that is
+/// configured.
 #[derive(Debug, Clone)]
 pub struct Stores<T = Store> {
     age: T,

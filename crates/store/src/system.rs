@@ -1,7 +1,8 @@
-//! Provides the wall clock, jitter and threads. This crate uses them only through this module, so that a simulation can
-//! replace them.
+//! Provides the wall clock, jitter and threads. This crate uses them only through this module, so
+//! that a simulation can replace them.
 //!
-//! A simulation must be reproducible, so the crate also reads Tokio's monotonic clock, and makes every `select!` biased.
+//! A simulation must be reproducible, so the crate also reads Tokio's monotonic clock, and makes
+//! every `select!` biased.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -45,7 +46,8 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     sizegate_dns::run_blocking(work).await
 }
 
-/// Prepares `work` to be spawned on the store's thread, so that it ends with that thread in a simulation too.
+/// Prepares `work` to be spawned on the store's thread, so that it ends with that thread in a
+/// simulation too.
 pub(crate) fn task(work: impl Future<Output = ()>) -> impl Future<Output = ()> {
     #[cfg(feature = "simulation")]
     let work = simulation::until_thread_exits(work);

@@ -1,12 +1,14 @@
 //! Tracks which topics hold tickets, so that redemption does not depend on the current rules.
 //!
-//! Replicas share only the store. Each one lists the cluster's topic prefixes at a fixed interval and trusts a listing
-//! for one lease, counted from the moment it was requested. A writer forwards a topic's first ticket only when the
-//! topic's prefix has been visible for a full lease. A replica that receives a ticket therefore either knows the topic
-//! or has no current listing, and in that case it inspects every topic.
+//! Replicas share only the store. Each one lists the cluster's topic prefixes at a fixed interval
+//! and trusts a listing for one lease, counted from the moment it was requested. A writer forwards
+//! a topic's first ticket only when the topic's prefix has been visible for a full lease. A replica
+//! that receives a ticket therefore either knows the topic or has no current listing, and in that
+//! case it inspects every topic.
 //!
-//! A listing is not trusted if there is reason to think that it is of the wrong store: a ticket was found that the store
-//! has no trace of, or the store is empty although no rule explains why it is configured.
+//! A listing is not trusted if there is reason to think that it is of the wrong store: a ticket was
+//! found that the store has no trace of, or the store is empty although no rule explains why it is
+//! configured.
 //!
 //! A running process never forgets a topic, even if the topic's prefix disappears from the store.
 
@@ -26,8 +28,9 @@ use crate::store::{PutOutcome, Store};
 use crate::system;
 use crate::trace::no_trace;
 
-/// How often replicas list the store, and how long they trust the result. All replicas must use the same values, so
-/// these are not configurable, and a release may never lengthen the time for which a listing is trusted.
+/// How often replicas list the store, and how long they trust the result. All replicas must use the
+/// same values, so these are not configurable, and a release may never lengthen the time for which
+/// a listing is trusted.
 #[derive(Debug, Clone, Copy)]
 struct Timing {
     interval: Duration,
@@ -48,7 +51,8 @@ const REMOTE: Timing = Timing {
 /// The wait after the store has denied access to a marker.
 const DENIED_BACKOFF: Duration = Duration::from_mins(1);
 
-/// How long listings are not trusted after a ticket without a trace in the store. A held read is retried more often.
+/// How long listings are not trusted after a ticket without a trace in the store. A held read is
+/// retried more often.
 const DISTRUST_PERIOD: Duration = Duration::from_mins(1);
 
 /// The result of a successful listing.
@@ -93,7 +97,8 @@ struct Topic {
     holds_tickets: AtomicBool,
     /// The start of the period in which the prefix has been seen in the store without a gap.
     visible_since: Mutex<Option<Instant>>,
-    /// This process has seen the marker, so a store without it is not one that an earlier release wrote.
+    /// This process has seen the marker, so a store without it is not one that an earlier release
+    /// wrote.
     had_marker: AtomicBool,
     /// The time and result of the latest attempt to write the marker. Locked during an attempt.
     marked: tokio::sync::Mutex<Option<(Instant, Result<(), Failure>)>>,
@@ -123,12 +128,14 @@ impl TicketTopics {
         self.timing.interval
     }
 
-    /// Returns whether every topic that held a ticket at `now` is known. Call it before reading the topics.
+    /// Returns whether every topic that held a ticket at `now` is known. Call it before reading the
+    /// topics.
     pub fn is_complete(&self, now: std::time::Instant) -> bool {
         self.millis(now.into()) < self.current_until_ms.load(Ordering::Acquire)
     }
 
-    /// Returns whether the store responded to the latest listing. A denied listing counts, because reads may be allowed.
+    /// Returns whether the store responded to the latest listing. A denied listing counts, because
+    /// reads may be allowed.
     pub fn is_store_reachable(&self) -> bool {
         self.is_reachable.load(Ordering::Relaxed)
     }
@@ -154,8 +161,9 @@ impl TicketTopics {
         self.generation.fetch_add(1, Ordering::Release);
     }
 
-    /// Lists the topic prefixes in the store and starts a new lease if the listing is trusted. `may_be_empty` says that a
-    /// rule offloads or redeems, so that an empty store may simply be new.
+    /// Lists the topic prefixes in the store and starts a new lease if the listing is trusted.
+    /// `may_be_empty` says that a rule offloads or redeems, so that an empty store may simply be
+    /// new.
     ///
     /// # Errors
     /// The store could not be listed.
@@ -236,7 +244,8 @@ impl TicketTopics {
     /// Writes a topic's marker before an upload, unless that was done recently.
     ///
     /// # Errors
-    /// A transient failure. Any other failure is left to the upload, which also makes the prefix visible.
+    /// A transient failure. Any other failure is left to the upload, which also makes the prefix
+    /// visible.
     pub(crate) async fn mark_for_upload(&self, prefix: &str) -> Result<(), Failure> {
         match self.mark(prefix, true).await {
             Err(failure) if failure.class == FailureClass::Transient => Err(failure),
@@ -244,7 +253,8 @@ impl TicketTopics {
         }
     }
 
-    /// Renews a topic's marker if it is due, and adds one to a topic that an earlier release offloaded.
+    /// Renews a topic's marker if it is due, and adds one to a topic that an earlier release
+    /// offloaded.
     ///
     /// # Errors
     /// The marker could not be read or written.
@@ -252,7 +262,8 @@ impl TicketTopics {
         self.mark(&namespace.prefix(topic), false).await
     }
 
-    /// Like [`TicketTopics::renew`], for a topic that holds copies of tickets and may have no marker yet.
+    /// Like [`TicketTopics::renew`], for a topic that holds copies of tickets and may have no
+    /// marker yet.
     ///
     /// # Errors
     /// The marker could not be written.
@@ -293,7 +304,8 @@ impl TicketTopics {
             Err(failure) if failure.class == FailureClass::Transient || !is_for_upload => {
                 return Err(failure);
             }
-            // The topic is known only from a ticket. A marker would make the wrong store look like the right one.
+            // The topic is known only from a ticket. A marker would make the wrong store look like
+            // the right one.
             Ok(None) if !is_for_upload && !topic.had_marker.load(Ordering::Relaxed) => {
                 return Ok(());
             }
@@ -314,7 +326,8 @@ impl TicketTopics {
         Ok(())
     }
 
-    /// Returns since when the store has held a topic's objects, or `None` if it shows no trace of them.
+    /// Returns since when the store has held a topic's objects, or `None` if it shows no trace of
+    /// them.
     async fn history(&self, prefix: &str, topic: &Topic) -> Result<Option<TopicMarker>, Failure> {
         let marker = ObjectKey::topic_marker(prefix);
         if let Some(content) = self.store.read_topic_marker(&marker).await? {
@@ -327,8 +340,8 @@ impl TicketTopics {
         self.store.history_without_marker(prefix).await
     }
 
-    /// Waits until every replica knows the topic or is inspecting all topics. Call it after the topic's object has been
-    /// written.
+    /// Waits until every replica knows the topic or is inspecting all topics. Call it after the
+    /// topic's object has been written.
     pub(crate) async fn wait_until_known(&self, prefix: &str) {
         let since = self.record_visible(&self.topic(prefix));
         let remaining = self.timing.lease.saturating_sub(since.elapsed());
@@ -337,8 +350,8 @@ impl TicketTopics {
         }
     }
 
-    /// Records in the store that a key signs tickets, unless that was done recently. A failure costs only the warning
-    /// when the key is removed too early.
+    /// Records in the store that a key signs tickets, unless that was done recently. A failure
+    /// costs only the warning when the key is removed too early.
     pub(crate) async fn mark_key(&self, namespace: &Namespace, key: &SigningKey) {
         let marker = namespace.key_marker(key.id(), key.fingerprint_text());
         {
@@ -354,7 +367,8 @@ impl TicketTopics {
         }
     }
 
-    /// Checks that the store which reports an object as lost is the store that the object was written to.
+    /// Checks that the store which reports an object as lost is the store that the object was
+    /// written to.
     ///
     /// # Errors
     /// The store shows no trace of the topic from the time of the ticket, or it could not be read.

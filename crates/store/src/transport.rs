@@ -1,7 +1,8 @@
 //! Observes the HTTP requests that `object_store` sends.
 //!
-//! `object_store` reports neither the progress of a transfer nor, in a typed form, the status and error code of a
-//! failed request. This connector records both in the [`Attempt`] of the calling task.
+//! `object_store` reports neither the progress of a transfer nor, in a typed form, the status and
+//! error code of a failed request. This connector records both in the [`Attempt`] of the calling
+//! task.
 
 mod error_response;
 mod resolver;
@@ -22,7 +23,8 @@ use tokio::time::Instant;
 pub(crate) use self::error_response::ErrorResponse;
 use self::upload::UploadClient;
 
-/// Smaller request bodies fit into the socket's buffer at once, so they have no progress to observe.
+/// Smaller request bodies fit into the socket's buffer at once, so they have no progress to
+/// observe.
 const MIN_OBSERVED_BODY_BYTES: usize = 256 * 1024;
 /// The maximum that is read of an error response.
 const MAX_ERROR_BODY_BYTES: usize = 16 * 1024;
@@ -48,7 +50,8 @@ impl Attempt {
         }
     }
 
-    /// Runs `operation` until it completes, or returns `None` once it has made no progress for `stall_timeout`.
+    /// Runs `operation` until it completes, or returns `None` once it has made no progress for
+    /// `stall_timeout`.
     pub(crate) async fn run<T>(
         stall_timeout: Duration,
         operation: impl Future<Output = T>,
@@ -68,7 +71,8 @@ impl Attempt {
         }
     }
 
-    /// Returns the attempt of the calling task. Outside [`Attempt::run`], nothing reads what it records.
+    /// Returns the attempt of the calling task. Outside [`Attempt::run`], nothing reads what it
+    /// records.
     pub(crate) fn current() -> Arc<Self> {
         ATTEMPT
             .try_with(Arc::clone)

@@ -1,18 +1,24 @@
 //! Reads the original values of tickets for consumers.
 //!
-//! Each value is read once for all consumers that want it, retried for as long as one of them waits, and cached while
-//! memory allows. Values have their own memory pool, separate from the proxy's budget.
+//! Each value is read once for all consumers that want it, retried for as long as one of them
+//! waits, and cached while memory allows. Values have their own memory pool, separate from the
+//! proxy's budget.
 //!
 //! Invariants:
 //!
-//! * A value's memory is reserved before it is read, and released when its last reference is dropped.
-//! * A read continues when the response that started it leaves without the value, and serves the next request.
-//! * A corrupt value is read only once. A missing value counts as lost only after its grace period and at least two
-//!   attempts.
-//! * A value counts as lost only if the store shows that it held the topic's objects when the ticket was written.
-//! * An erased value has no grace period, and a value leaves the cache [`MAX_CACHE_AGE`] after its object was last seen.
+//! * A value's memory is reserved before it is read, and released when its last reference is
+//!   dropped.
+//! * A read continues when the response that started it leaves without the value, and serves the
+//!   next request.
+//! * A corrupt value is read only once. A missing value counts as lost only after its grace period
+//!   and at least two attempts.
+//! * A value counts as lost only if the store shows that it held the topic's objects when the
+//!   ticket was written.
+//! * An erased value has no grace period, and a value leaves the cache [`MAX_CACHE_AGE`] after its
+//!   object was last seen.
 //! * While the store as a whole is misconfigured, one read at a time probes it (`circuit_breaker`).
-//! * A value that is read before any consumer needs it gives way to every other use of the memory (`ahead`).
+//! * A value that is read before any consumer needs it gives way to every other use of the memory
+//!   (`ahead`).
 
 mod ahead;
 mod cache;
@@ -47,7 +53,8 @@ pub struct ValueReader {
 }
 
 impl ValueReader {
-    /// Creates a reader whose values use at most `bytes` in total. A single larger value may exceed that.
+    /// Creates a reader whose values use at most `bytes` in total. A single larger value may exceed
+    /// that.
     pub(crate) fn new(
         topics: &Stores<Arc<TicketTopics>>,
         metrics: Arc<ClaimMetrics>,
@@ -65,7 +72,8 @@ impl ValueReader {
         self.reader.capacity_bytes()
     }
 
-    /// Reserves memory for data other than a value, such as a decompressed batch. Returns `None` instead of waiting.
+    /// Reserves memory for data other than a value, such as a decompressed batch. Returns `None`
+    /// instead of waiting.
     pub fn try_reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         self.reader.try_reserve(bytes)
     }
@@ -85,14 +93,15 @@ impl ValueReader {
         self.reader.update_cache(Cache::trim);
     }
 
-    /// Drops the values that have reached [`MAX_CACHE_AGE`], so that an erased value does not stay in memory.
+    /// Drops the values that have reached [`MAX_CACHE_AGE`], so that an erased value does not stay
+    /// in memory.
     pub fn evict_expired(&self) {
         self.reader
             .update_cache(|cache| cache.evict_expired(Instant::now()));
     }
 
-    /// Starts checking that the objects of pinned values still exist. Otherwise a consumer that fetches less often than
-    /// [`MAX_CACHE_AGE`] would never find its value cached.
+    /// Starts checking that the objects of pinned values still exist. Otherwise a consumer that
+    /// fetches less often than [`MAX_CACHE_AGE`] would never find its value cached.
     pub fn revalidate_pinned(&self) {
         let due = self.reader.lock().due_for_revalidation(Instant::now());
         for key in due {
@@ -102,8 +111,8 @@ impl ValueReader {
         }
     }
 
-    /// Forgets that a value is lost, once the loss has been handled. The next request reads the object again, because
-    /// it may have been restored.
+    /// Forgets that a value is lost, once the loss has been handled. The next request reads the
+    /// object again, because it may have been restored.
     pub fn forget_lost(&self, wanted: &WantedValue) {
         self.reader.lock().forget_lost(&wanted.key());
     }
@@ -131,8 +140,8 @@ impl ValueReader {
         Some(read.subscribe(&wanted.ticket))
     }
 
-    /// Starts reading a value, or joins the read that is running. If no memory is free, the read waits for it when
-    /// `wait_for_memory` is set; otherwise this returns `None`.
+    /// Starts reading a value, or joins the read that is running. If no memory is free, the read
+    /// waits for it when `wait_for_memory` is set; otherwise this returns `None`.
     pub fn begin(&self, wanted: &WantedValue, wait_for_memory: bool) -> Option<PendingValue> {
         let key = wanted.key();
         let mut cache = self.reader.lock();

@@ -1,4 +1,5 @@
-//! Queries object versions, so that `claim doctor` can tell whether a deleted object is really removed.
+//! Queries object versions, so that `claim doctor` can tell whether a deleted object is really
+//! removed.
 
 use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _};
 use sizegate_ticket::{FailureClass, ObjectKey};

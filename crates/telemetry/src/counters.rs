@@ -1,10 +1,10 @@
-//! Atomic counters and histograms for the data path. They use plain integers, with no floats and no compare-and-swap
-//! loop.
+//! Atomic counters and histograms for the data path. They use plain integers, with no floats and no
+//! compare-and-swap loop.
 //!
-//! The `prometheus` crate's types are not used here for two reasons. A topic's series must appear on first use and
-//! disappear with the topic. An integer histogram also costs about half as much as a float histogram
-//! (`benches/telemetry.rs`: 15 ns of CPU time compared with 28 ns; with two threads on one histogram the difference is
-//! within the noise).
+//! The `prometheus` crate's types are not used here for two reasons. A topic's series must appear
+//! on first use and disappear with the topic. An integer histogram also costs about half as much as
+//! a float histogram (`benches/telemetry.rs`: 15 ns of CPU time compared with 28 ns; with two
+//! threads on one histogram the difference is within the noise).
 
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
@@ -241,8 +241,8 @@ impl Buckets {
         self.sum.fetch_add(value, Relaxed);
     }
 
-    /// Takes a snapshot. The total is summed from the buckets, so that `_count` and `le="+Inf"` agree despite
-    /// concurrent updates.
+    /// Takes a snapshot. The total is summed from the buckets, so that `_count` and `le="+Inf"`
+    /// agree despite concurrent updates.
     fn snapshot(&self, units_per_base: f64, labels: &'static [Box<str>]) -> Snapshot {
         let mut count = 0u64;
         let mut cumulative = Vec::with_capacity(self.bounds.len());

@@ -1,6 +1,7 @@
 //! Records the batches that could not be offloaded or diverted because a [`Dependency`] failed.
 //!
-//! Invariant: there are at most [`MAX_ENTRIES`] entries, with texts of bounded length. The oldest is evicted first.
+//! Invariant: there are at most [`MAX_ENTRIES`] entries, with texts of bounded length. The oldest
+//! is evicted first.
 
 use std::sync::Arc;
 use std::time::SystemTime;

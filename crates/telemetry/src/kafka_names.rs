@@ -1,7 +1,7 @@
 //! Kafka's names of API keys, for metric labels and log fields.
 //!
-//! Source: `org.apache.kafka.common.protocol.ApiKeys` of kafka-clients 4.4.0. Keys 4 to 7 were removed in 4.0 but keep
-//! their names.
+//! Source: `org.apache.kafka.common.protocol.ApiKeys` of kafka-clients 4.4.0. Keys 4 to 7 were
+//! removed in 4.0 but keep their names.
 
 /// The names, indexed by API key.
 const API_NAMES: [&str; 95] = [
@@ -105,7 +105,8 @@ const API_NAMES: [&str; 95] = [
 /// The number of API keys that have a name: `0..API_COUNT`.
 pub(crate) const API_COUNT: usize = API_NAMES.len();
 
-/// Returns the name of an API key, such as `Produce`, or `other` for a key that Kafka 4.4 does not have.
+/// Returns the name of an API key, such as `Produce`, or `other` for a key that Kafka 4.4 does not
+/// have.
 pub fn api_name(api_key: i16) -> &'static str {
     lookup(&API_NAMES, api_key).unwrap_or("other")
 }

@@ -1,8 +1,9 @@
 //! Decides which topics have their own metric label.
 //!
-//! Labels go to topics in order of first use. Once none is left, a topic with a refusal takes the label of the least used
-//! topic without one. Invariant: at most `telemetry.topics` topics have a label, and the counters of a topic that lost its
-//! label are never exported again, whoever still holds them.
+//! Labels go to topics in order of first use. Once none is left, a topic with a refusal takes the
+//! label of the least used topic without one. Invariant: at most `telemetry.topics` topics have a
+//! label, and the counters of a topic that lost its label are never exported again, whoever still
+//! holds them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -65,8 +66,8 @@ impl TopicLabels {
         self.resolve_at_epoch(name).0
     }
 
-    /// Returns the counters for a refusal on this topic, and protects its label from eviction. Falls back to [`OTHER`]
-    /// only when every label belongs to a topic with refusals.
+    /// Returns the counters for a refusal on this topic, and protects its label from eviction.
+    /// Falls back to [`OTHER`] only when every label belongs to a topic with refusals.
     pub(crate) fn pin(&self, name: &str) -> Arc<TopicMetrics> {
         if let Some(topic) = self.pin_if_unchanged(&self.labels.read(), name) {
             return topic;
@@ -99,7 +100,8 @@ impl TopicLabels {
     fn add(&self, labels: &mut LabelTable, name: &str) -> Arc<TopicMetrics> {
         let topic = Arc::new(TopicMetrics::new(name));
         if labels.has_overflowed {
-            // Earlier traffic of this topic may have been counted as `_other`, and sessions may still count it there.
+            // Earlier traffic of this topic may have been counted as `_other`, and sessions may
+            // still count it there.
             topic.inherit_bounds(&self.other);
             self.other.advance_epoch();
         }

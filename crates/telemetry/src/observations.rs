@@ -1,8 +1,9 @@
-//! Stores observations that cause no refusal. The API lists them by client and topic. The log reports the first
-//! occurrence immediately and repeats as one count per minute.
+//! Stores observations that cause no refusal. The API lists them by client and topic. The log
+//! reports the first occurrence immediately and repeats as one count per minute.
 //!
-//! Invariant: at most [`MAX_ENTRIES`] observations of each kind are stored, each of bounded size, and at most as many lines
-//! are logged between two summaries. Every observation is either logged or counted in a summary.
+//! Invariant: at most [`MAX_ENTRIES`] observations of each kind are stored, each of bounded size,
+//! and at most as many lines are logged between two summaries. Every observation is either logged
+//! or counted in a summary.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -30,8 +31,8 @@ pub trait Observation: Clone + Serialize {
     /// Merges a repeat into this observation.
     fn again(&mut self, newer: Self);
 
-    /// Logs the observation. `more` is 0 for the first occurrence, and otherwise the number of repeats since the last
-    /// line.
+    /// Logs the observation. `more` is 0 for the first occurrence, and otherwise the number of
+    /// repeats since the last line.
     fn log(&self, more: u64);
 
     /// Logs the number of observations that did not get their own line.
@@ -111,8 +112,8 @@ impl<S: Observation> Observations<S> {
         self.table.lock().add(observation, SystemTime::now())
     }
 
-    /// Logs the repeats counted since the last call. An observation without repeats is logged immediately the next time
-    /// it occurs.
+    /// Logs the repeats counted since the last call. An observation without repeats is logged
+    /// immediately the next time it occurs.
     pub(crate) fn summarise(&self) {
         let mut lines = Vec::new();
         let overflow = {

@@ -1,7 +1,8 @@
-//! Writes the Prometheus text format (0.0.4) directly from the counters. A thousand topics produce 150,000 histogram
-//! lines, so no intermediate message tree is built.
+//! Writes the Prometheus text format (0.0.4) directly from the counters. A thousand topics produce
+//! 150,000 histogram lines, so no intermediate message tree is built.
 //!
-//! Invariant: each metric is one block under its `HELP` and `TYPE` lines, and label values are escaped.
+//! Invariant: each metric is one block under its `HELP` and `TYPE` lines, and label values are
+//! escaped.
 
 use std::fmt::Write;
 
@@ -70,7 +71,8 @@ impl MetricFamily {
         self.histogram_in(values, snapshot, |_| true);
     }
 
-    /// Adds a histogram with the buckets whose bound passes `is_shown`, plus `+Inf`, unless it is empty.
+    /// Adds a histogram with the buckets whose bound passes `is_shown`, plus `+Inf`, unless it is
+    /// empty.
     pub(crate) fn histogram_in(
         &mut self,
         values: &[&str],

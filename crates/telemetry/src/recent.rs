@@ -1,8 +1,9 @@
-//! Counts the last hour's refusals per minute, grouped by topic, gate and client. This is the first thing that an
-//! on-call engineer needs.
+//! Counts the last hour's refusals per minute, grouped by topic, gate and client. This is the first
+//! thing that an on-call engineer needs.
 //!
-//! Invariant: there are at most [`MAX_GROUPS`] groups, with names of bounded length; the least recently active group is
-//! evicted first. Counting a refusal costs one short lock and one lookup, like storing it.
+//! Invariant: there are at most [`MAX_GROUPS`] groups, with names of bounded length; the least
+//! recently active group is evicted first. Counting a refusal costs one short lock and one lookup,
+//! like storing it.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -38,7 +39,8 @@ struct Key {
 struct Group {
     first_at: SystemTime,
     last_at: SystemTime,
-    /// The latest refusal. It stays here when the refusals of other groups evict it from the history.
+    /// The latest refusal. It stays here when the refusals of other groups evict it from the
+    /// history.
     last: RefusalEntry,
     software: String,
     collateral_records: u64,
@@ -67,17 +69,20 @@ pub struct RecentGroup {
     pub is_observed: bool,
     /// Whether the oversized records went to a side topic, and the others were forwarded.
     pub is_diverted: bool,
-    /// The records since `first_at` that failed, or would have, with a refused batch, other than its first oversized one.
+    /// The records since `first_at` that failed, or would have, with a refused batch, other than
+    /// its first oversized one.
     pub collateral_records: u64,
     /// The records since `first_at` that went to the side topic.
     pub diverted_records: u64,
-    /// Whether the producer fails later sends or its transaction after a refusal, which makes the counts a lower bound.
+    /// Whether the producer fails later sends or its transaction after a refusal, which makes the
+    /// counts a lower bound.
     pub producer_stops: bool,
     /// The count in the last ten minutes.
     pub last_ten_minutes: u64,
     /// The count in the last hour.
     pub last_hour: u64,
-    /// The count for each minute of the last hour, oldest first. The last entry is the current minute.
+    /// The count for each minute of the last hour, oldest first. The last entry is the current
+    /// minute.
     pub by_minute: Vec<u32>,
     /// The time of the first refusal since the group was last quiet for an hour.
     #[serde(serialize_with = "as_rfc3339")]
@@ -185,7 +190,8 @@ impl Recent {
         first_chars(software, MAX_NAME_CHARS).clone_into(&mut group.software);
     }
 
-    /// Returns the latest refusal of each group that was active in the hour before `now`, newest first.
+    /// Returns the latest refusal of each group that was active in the hour before `now`, newest
+    /// first.
     pub(crate) fn latest(&self, now: SystemTime) -> Vec<RefusalEntry> {
         let groups = self.0.lock();
         let mut active = Vec::from_iter(groups.values().filter(|it| it.is_active(minute_of(now))));
@@ -316,7 +322,8 @@ mod tests {
         );
         assert_eq!((group.first_at, group.last_at), (at(5), at(89 * 60 + 5)));
         assert_eq!(group.last_id, (89 * 60 + 5).to_string());
-        // Half an hour later, half of the refusals have expired, and none falls within the last ten minutes.
+        // Half an hour later, half of the refusals have expired, and none falls within the last ten
+        // minutes.
         let group = &recent.groups(at(119 * 60))[0];
         assert_eq!((group.last_ten_minutes, group.last_hour), (0, 60));
         assert!(recent.groups(at(149 * 60)).is_empty());

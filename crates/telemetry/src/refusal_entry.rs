@@ -7,14 +7,15 @@ use serde::{Serialize, Serializer};
 use sizegate_protocol::text::{as_rfc3339, first_bytes};
 use sizegate_protocol::vocabulary::{Action, Codec, Fields, Gate, LimitSource};
 
-/// The maximum length of a stored text, which only bounds the memory. A refusal normally fits into 1,024 bytes, but it always
-/// keeps its limits, consequences and fields. This leaves room for about 40 exceeded limits.
+/// The maximum length of a stored text, which only bounds the memory. A refusal normally fits into
+/// 1,024 bytes, but it always keeps its limits, consequences and fields. This leaves room for about
+/// 40 exceeded limits.
 const MAX_TEXT_BYTES: usize = 4_096;
 /// The maximum length of every other string. A client id can be 32,767 bytes long.
 pub(crate) const MAX_FIELD_BYTES: usize = 256;
 
-/// A batch that was refused, or would have been. It has the fields of the bracketed suffix of the refusal's text, and
-/// identifies the client. It holds no record content other than `record_key`.
+/// A batch that was refused, or would have been. It has the fields of the bracketed suffix of the
+/// refusal's text, and identifies the client. It holds no record content other than `record_key`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RefusalRecord {
     /// The id that also appears in the client's error text and in the log.
@@ -32,7 +33,8 @@ pub struct RefusalRecord {
     pub gate: Gate,
     /// The measured size.
     pub size_bytes: u64,
-    /// Whether `size_bytes` is a lower bound, because measuring stopped once the limit was exceeded.
+    /// Whether `size_bytes` is a lower bound, because measuring stopped once the limit was
+    /// exceeded.
     pub at_least: bool,
     /// The limit that the size was compared with.
     pub limit_bytes: u64,
@@ -42,7 +44,8 @@ pub struct RefusalRecord {
     pub rule: Option<String>,
     /// The family member that the limit protects.
     pub member: Option<String>,
-    /// `reject`, `observe` if the batch was forwarded anyway, or `divert` if its oversized records went to a side topic.
+    /// `reject`, `observe` if the batch was forwarded anyway, or `divert` if its oversized records
+    /// went to a side topic.
     pub action: Action,
     /// The Kafka error code of the response; 0 when observed or diverted.
     pub error_code: i16,
@@ -56,7 +59,8 @@ pub struct RefusalRecord {
     pub address: String,
     /// The authenticated user, if known.
     pub principal: Option<String>,
-    /// Wire bytes of the batch. This and the following fields are `None` if no single batch was read (frame gate).
+    /// Wire bytes of the batch. This and the following fields are `None` if no single batch was
+    /// read (frame gate).
     pub batch_bytes: Option<u64>,
     /// The 61-byte header plus the decompressed records, if known exactly.
     pub uncompressed_bytes: Option<u64>,
@@ -134,8 +138,8 @@ pub(crate) fn truncate_in_place(text: &mut String, bytes: usize) {
     text.shrink_to_fit();
 }
 
-/// A batch that sizegate forwarded and the broker refused for its size. Fields have the same names as in
-/// [`RefusalRecord`]; details that a broker does not report are left out.
+/// A batch that sizegate forwarded and the broker refused for its size. Fields have the same names
+/// as in [`RefusalRecord`]; details that a broker does not report are left out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BrokerRefusal {
     /// The id that sizegate assigned.
@@ -143,7 +147,8 @@ pub struct BrokerRefusal {
     /// The time of the refusal.
     #[serde(serialize_with = "as_rfc3339")]
     pub at: SystemTime,
-    /// The text that the client received, from the broker or from sizegate; empty if there was none.
+    /// The text that the client received, from the broker or from sizegate; empty if there was
+    /// none.
     pub text: String,
     /// The topic.
     pub topic: String,

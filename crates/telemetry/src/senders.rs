@@ -11,8 +11,8 @@ use sizegate_protocol::text::as_rfc3339;
 
 use crate::refusal_entry::{MAX_FIELD_BYTES, truncate_in_place};
 
-/// The size from which a record's sender is listed. This is Java's default `batch.size`, below which no record limit is
-/// suggested.
+/// The size from which a record's sender is listed. This is Java's default `batch.size`, below
+/// which no record limit is suggested.
 pub const MIN_SENDER_BYTES: u64 = 16 * 1024;
 const MAX_SENDERS: usize = 5;
 /// The age at which an entry expires.
@@ -39,8 +39,8 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Returns the principal, and the client id without the suffixes that tell an application's instances apart. Otherwise, the
-    /// pods of one application would take every place.
+    /// Returns the principal, and the client id without the suffixes that tell an application's
+    /// instances apart. Otherwise, the pods of one application would take every place.
     fn application(&self) -> (Option<&str>, &str) {
         let id = self.client_id.as_str();
         let has_digit = |part: &str| part.contains(|c: char| c.is_ascii_digit());
@@ -64,8 +64,8 @@ impl Sender {
 pub(crate) struct Senders(Mutex<Vec<Sender>>);
 
 impl Senders {
-    /// Adds a sender. If the list is full, it evicts the smallest entry whose application also has a larger one, or else
-    /// the smallest entry. Takes a lock.
+    /// Adds a sender. If the list is full, it evicts the smallest entry whose application also has
+    /// a larger one, or else the smallest entry. Takes a lock.
     pub(crate) fn add(&self, mut sender: Sender) {
         let names = [&mut sender.client_id, &mut sender.software];
         for name in names.into_iter().chain(&mut sender.principal) {

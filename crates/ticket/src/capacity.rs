@@ -1,7 +1,7 @@
 //! Estimates the storage and cost of a topic with and without the claim check.
 //!
-//! The caller supplies all rates, durations and prices. Byte counts are exact except for rounding down. Costs are in
-//! the currency of the prices.
+//! The caller supplies all rates, durations and prices. Byte counts are exact except for rounding
+//! down. Costs are in the currency of the prices.
 
 use serde::Serialize;
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, varint_bytes};
@@ -11,7 +11,8 @@ const MONTH_DAYS: f64 = 30.0;
 /// Prices are per decimal gigabyte.
 const GB: f64 = 1e9;
 const THOUSAND: f64 = 1e3;
-/// The size of a record's attributes, timestamp delta (at most a minute within a batch) and offset delta.
+/// The size of a record's attributes, timestamp delta (at most a minute within a batch) and offset
+/// delta.
 const RECORD_FIELDS_BYTES: u64 = 1 + 2 + 1;
 
 /// The workload and retention settings of a topic.

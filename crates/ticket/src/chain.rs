@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-/// The minimum size of a shared buffer. Below it, sharing costs about as much as copying, so buffers are coalesced.
+/// The minimum size of a shared buffer. Below it, sharing costs about as much as copying, so
+/// buffers are coalesced.
 const MIN_SHARED_BYTES: usize = 512;
 
 /// A builder for a sequence of buffers.

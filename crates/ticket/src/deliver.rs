@@ -1,11 +1,12 @@
-//! Builds the batch that a consumer receives: tickets are replaced with their original values, records that went to the
-//! fallback topic are omitted, and the batch may be truncated after any record.
+//! Builds the batch that a consumer receives: tickets are replaced with their original values,
+//! records that went to the fallback topic are omitted, and the batch may be truncated after any
+//! record.
 //!
-//! The batch is spliced, and then compressed if the caller asks for that. Its producer id, epoch, base sequence and
-//! transactional flag are unchanged.
+//! The batch is spliced, and then compressed if the caller asks for that. Its producer id, epoch,
+//! base sequence and transactional flag are unchanged.
 //!
-//! A complete batch keeps its last offset even if its last record is omitted, as on a compacted topic. A truncated
-//! batch ends at the offset of the last record that was processed.
+//! A complete batch keeps its last offset even if its last record is omitted, as on a compacted
+//! topic. A truncated batch ends at the offset of the last record that was processed.
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, put_varint};
@@ -41,8 +42,8 @@ pub fn encoded_header(name: &str, value: &str) -> Bytes {
     out.into()
 }
 
-/// Builds an uncompressed batch from the first `records` records. `deliveries` must be sorted by record index. Records
-/// without an entry are unchanged.
+/// Builds an uncompressed batch from the first `records` records. `deliveries` must be sorted by
+/// record index. Records without an entry are unchanged.
 ///
 /// # Errors
 /// See [`RewriteError`].
@@ -55,7 +56,8 @@ pub fn deliver(
 }
 
 impl OpenBatch {
-    /// Like [`deliver`], but compresses the records. A batch without records is not compressed, as on a compacted topic.
+    /// Like [`deliver`], but compresses the records. A batch without records is not compressed, as
+    /// on a compacted topic.
     ///
     /// # Errors
     /// See [`RewriteError`].

@@ -1,5 +1,5 @@
-//! Issues the tickets of one topic: chooses object keys, signs tickets, and predicts their size before a value is
-//! hashed.
+//! Issues the tickets of one topic: chooses object keys, signs tickets, and predicts their size
+//! before a value is hashed.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -19,7 +19,8 @@ pub struct SignedTicket {
     pub(crate) header: Bytes,
 }
 
-/// The base timestamp of placeholder tickets. At least 2^24 ms (about four and a half hours) of its day remain.
+/// The base timestamp of placeholder tickets. At least 2^24 ms (about four and a half hours) of its
+/// day remain.
 const PLACEHOLDER_BASE_MS: u64 = 1_000_000_000_000;
 
 /// The issuer of one topic's tickets.
@@ -42,7 +43,8 @@ impl Issuer {
             .key_for_value(&self.topic, self.layout, form, digest, now)
     }
 
-    /// Builds the ticket for a value stored at `key`. `object_bytes` is recorded only for a compressed object.
+    /// Builds the ticket for a value stored at `key`. `object_bytes` is recorded only for a
+    /// compressed object.
     pub fn ticket(
         &self,
         key: &ObjectKey,
@@ -75,7 +77,8 @@ impl Issuer {
         }
     }
 
-    /// Builds a placeholder that is as long and as incompressible as a real ticket for a value of this size can be.
+    /// Builds a placeholder that is as long and as incompressible as a real ticket for a value of
+    /// this size can be.
     pub(crate) fn placeholder(
         &self,
         record: u32,
@@ -84,8 +87,8 @@ impl Issuer {
         form: ObjectForm,
     ) -> SignedTicket {
         let digest = Digest::of(&record.to_be_bytes());
-        // Real timestamps have 13 digits (until the year 2286) and differ in the last ones. Use distinct ones within
-        // one day.
+        // Real timestamps have 13 digits (until the year 2286) and differ in the last ones. Use
+        // distinct ones within one day.
         let [first, second, third, ..] = digest.0;
         let spread_ms = u64::from(u32::from_be_bytes([0, first, second, third]));
         let now = UNIX_EPOCH
@@ -94,13 +97,14 @@ impl Issuer {
             ))
             .unwrap_or(UNIX_EPOCH);
         let key = self.object_key(&digest, form, now);
-        // An object is never larger than its value, because a value that does not shrink is stored uncompressed.
+        // An object is never larger than its value, because a value that does not shrink is stored
+        // uncompressed.
         self.sign(&self.ticket(&key, digest, size, content_type, (form, size), now))
     }
 }
 
-/// Returns the size of the ticket for a value of `value_bytes` and unknown content type, and the size of the ticket
-/// header's value.
+/// Returns the size of the ticket for a value of `value_bytes` and unknown content type, and the
+/// size of the ticket header's value.
 pub fn ticket_bytes(issuer: &Issuer, form: ObjectForm, value_bytes: u64) -> (u64, u64) {
     let length = TicketSizer::of(issuer, form);
     let ticket = length.value_bytes(value_bytes, &ContentType::default());

@@ -1,10 +1,11 @@
-//! Signs and verifies tickets. The signature is stored in the *ticket header*, `x-claim-check: 1;KEY-ID;MAC`.
+//! Signs and verifies tickets. The signature is stored in the *ticket header*,
+//! `x-claim-check: 1;KEY-ID;MAC`.
 //!
-//! The header distinguishes a ticket from JSON that only looks like one. Without the MAC, any producer could use the
-//! proxy's credentials to read another tenant's object.
+//! The header distinguishes a ticket from JSON that only looks like one. Without the MAC, any
+//! producer could use the proxy's credentials to read another tenant's object.
 //!
-//! The first key signs, and all keys verify. To rotate keys, put the new key first and remove the old one after the
-//! last ticket that it signed has expired.
+//! The first key signs, and all keys verify. To rotate keys, put the new key first and remove the
+//! old one after the last ticket that it signed has expired.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -102,8 +103,9 @@ impl SigningKey {
 
     /// Creates a key from a configured secret, ignoring a byte order mark and trailing line breaks.
     ///
-    /// Earlier releases signed with these characters included, depending on where the secret came from. The key
-    /// therefore also verifies tickets that were signed with any such spelling of the secret.
+    /// Earlier releases signed with these characters included, depending on where the secret came
+    /// from. The key therefore also verifies tickets that were signed with any such spelling of the
+    /// secret.
     ///
     /// # Errors
     /// See [`KeyError`].
@@ -143,7 +145,8 @@ impl SigningKey {
         &self.id
     }
 
-    /// Returns whether any spelling of the secret produces `mac`. Each comparison takes constant time.
+    /// Returns whether any spelling of the secret produces `mac`. Each comparison takes constant
+    /// time.
     fn has_signed(&self, cluster: &str, topic: &str, ticket: &Ticket, mac: &[u8]) -> bool {
         let mut spellings = std::iter::once(&self.mac).chain(&self.variants);
         spellings.any(|spelling| {
@@ -152,8 +155,8 @@ impl SigningKey {
         })
     }
 
-    /// Computes the MAC of a ticket's URI, digest and size, bound to its cluster and topic. Each field is
-    /// length-prefixed, so that the encoding is unambiguous.
+    /// Computes the MAC of a ticket's URI, digest and size, bound to its cluster and topic. Each
+    /// field is length-prefixed, so that the encoding is unambiguous.
     fn ticket_mac(key: &Hmac<Sha256>, cluster: &str, topic: &str, ticket: &Ticket) -> Hmac<Sha256> {
         let mut mac = key.clone();
         let size = ticket.size.to_be_bytes();
@@ -271,9 +274,9 @@ impl Keys {
         )
     }
 
-    /// Verifies that `signature`, the value of a ticket header, was issued by one of the keys for this ticket and
-    /// topic. The id that it names must be configured, but its secret may now have another id: if a secret is replaced by
-    /// mistake, two secrets have signed under one id.
+    /// Verifies that `signature`, the value of a ticket header, was issued by one of the keys for
+    /// this ticket and topic. The id that it names must be configured, but its secret may now have
+    /// another id: if a secret is replaced by mistake, two secrets have signed under one id.
     ///
     /// # Errors
     /// Returns the check that failed.
@@ -290,7 +293,8 @@ impl Keys {
         key.map(drop).ok_or(TicketVerifyError::WrongMac)
     }
 
-    /// Returns the key whose secret has issued `signature` for a ticket of `origin`, whichever id the signature names.
+    /// Returns the key whose secret has issued `signature` for a ticket of `origin`, whichever id
+    /// the signature names.
     pub fn signer_of(
         &self,
         origin: &Origin,
@@ -321,8 +325,9 @@ impl Keys {
         self.by_id(&used.id).is_some() && self.iter().any(|key| key.fingerprint == used.fingerprint)
     }
 
-    /// Like [`Keys::verify`], but accepts an id that is not configured. Clusters choose their key ids independently, so
-    /// another cluster's secret may have to be configured under a different id.
+    /// Like [`Keys::verify`], but accepts an id that is not configured. Clusters choose their key
+    /// ids independently, so another cluster's secret may have to be configured under a different
+    /// id.
     pub(crate) fn verify_under_any_id(
         &self,
         origin: &Origin,
@@ -431,7 +436,8 @@ mod tests {
         for (cluster, topic, ticket) in [
             ("cl", "u", ticket()),
             ("cm", "t", ticket()),
-            // The concatenated bytes are the same, but the boundary between the cluster and the topic differs.
+            // The concatenated bytes are the same, but the boundary between the cluster and the
+            // topic differs.
             ("clt", "", ticket()),
             ("cl", "t", changed(|t| t.uri.push('b'))),
             ("cl", "t", changed(|t| t.size = 6)),

@@ -1,8 +1,8 @@
 //! Object keys: a prefix for each cluster and topic, followed by a name in one of three layouts.
 //!
-//! Invariant: a key is under its topic's prefix whatever the topic's name, and no two topics share a prefix. Every
-//! segment consists of `A–Z a–z 0–9 . _ - =` and is never empty, `.` or `..`. Keys therefore need no escaping in file
-//! names, bucket keys or URIs.
+//! Invariant: a key is under its topic's prefix whatever the topic's name, and no two topics share
+//! a prefix. Every segment consists of `A–Z a–z 0–9 . _ - =` and is never empty, `.` or `..`. Keys
+//! therefore need no escaping in file names, bucket keys or URIs.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -14,7 +14,8 @@ use uuid::Uuid;
 use crate::origin::Origin;
 use crate::ticket::{Digest, ObjectForm, Ticket};
 
-/// The maximum length of a name that is not hashed. This is Kafka's limit for topic names, and file systems accept it.
+/// The maximum length of a name that is not hashed. This is Kafka's limit for topic names, and file
+/// systems accept it.
 const MAX_NAME_BYTES: usize = 249;
 
 /// The folder of the objects that test the store; no encoded topic name is this.
@@ -22,8 +23,8 @@ const TEST_FOLDER: &str = "=trial";
 
 /// The folder of key markers; no encoded topic name is this.
 const KEY_MARKERS: &str = "=keys";
-/// The folder of erasure markers. It is below [`KEY_MARKERS`], where every release takes an object for a marker, and
-/// where none takes a name without a dot for a key.
+/// The folder of erasure markers. It is below [`KEY_MARKERS`], where every release takes an object
+/// for a marker, and where none takes a name without a dot for a key.
 const ERASURE_MARKERS: &str = "erased";
 /// The marker below a topic's prefix; no layout produces this name.
 const TOPIC_MARKER: &str = "=topic";
@@ -33,7 +34,8 @@ const TRASH: &str = "trash";
 labelled! {
     /// The naming scheme for objects below a topic's prefix.
     KeyLayout {
-        /// `dt=YYYY-MM-DD/SHA256`: identical values are stored once per day and can be expired by age.
+        /// `dt=YYYY-MM-DD/SHA256`: identical values are stored once per day and can be expired by
+        /// age.
         Day = "day",
         /// `SHA256`: identical values are stored once.
         Content = "content",
@@ -52,8 +54,8 @@ impl ObjectKey {
         &self.0
     }
 
-    /// Returns the key that the object has in the trash. The trash is also below the topic's prefix, so the same read
-    /// permission covers both.
+    /// Returns the key that the object has in the trash. The trash is also below the topic's
+    /// prefix, so the same read permission covers both.
     #[must_use]
     pub fn in_trash(&self) -> Self {
         let prefix = prefix_of(&self.0);
@@ -61,8 +63,8 @@ impl ObjectKey {
         Self(format!("{prefix}{TRASH}/{name}"))
     }
 
-    /// Returns the key of the marker which records that this object was erased. Its name is a digest of the object's
-    /// key, so it does not contain the value's digest.
+    /// Returns the key of the marker which records that this object was erased. Its name is a
+    /// digest of the object's key, so it does not contain the value's digest.
     #[must_use]
     pub fn erasure_marker(&self) -> Self {
         let cluster = self.0.split('/').next().unwrap_or_default();
@@ -146,7 +148,8 @@ impl Namespace {
         uri.strip_prefix(&self.base)?.strip_prefix('/')
     }
 
-    /// Parses the key of a value of any topic. Returns `None` for test objects and for keys that no layout produces.
+    /// Parses the key of a value of any topic. Returns `None` for test objects and for keys that no
+    /// layout produces.
     pub fn own_key(&self, key: &str) -> Option<ParsedKey> {
         let below = key.strip_prefix(&self.root())?;
         let (topic, name) = below.split_once('/')?;
@@ -189,8 +192,8 @@ impl Namespace {
         ObjectKey(format!("{}{id}.{fingerprint}", self.key_markers()))
     }
 
-    /// Returns the topic that a folder below the [root](Namespace::root) belongs to. The only character of a legal
-    /// topic name that is encoded is a leading dot.
+    /// Returns the topic that a folder below the [root](Namespace::root) belongs to. The only
+    /// character of a legal topic name that is encoded is a leading dot.
     pub fn topic_of(folder: &str) -> Option<String> {
         let topic = match folder.strip_prefix("=2E") {
             Some(rest) => format!(".{rest}"),
@@ -199,7 +202,8 @@ impl Namespace {
         (encoded(&topic) == folder).then_some(topic)
     }
 
-    /// Returns the key for a value that is written at `now`. The plain and compressed forms have different keys.
+    /// Returns the key for a value that is written at `now`. The plain and compressed forms have
+    /// different keys.
     pub fn key_for_value(
         &self,
         topic: &str,
@@ -240,8 +244,8 @@ impl Namespace {
         format!("{}/{}", self.base, key.0)
     }
 
-    /// Validates the URI of a ticket on `topic` and returns its key. Any layout is accepted, because the configured
-    /// layout may have changed since the ticket was issued.
+    /// Validates the URI of a ticket on `topic` and returns its key. Any layout is accepted,
+    /// because the configured layout may have changed since the ticket was issued.
     ///
     /// # Errors
     /// Fails if the URI is outside the topic's prefix, or no layout produces it for this value.
@@ -272,8 +276,8 @@ impl Namespace {
     }
 }
 
-/// Splits a ticket's URI into the store's address, the origin and the key. Returns `None` if no layout produces the URI
-/// for the ticket's value.
+/// Splits a ticket's URI into the store's address, the origin and the key. Returns `None` if no
+/// layout produces the URI for the ticket's value.
 ///
 /// A hashed name cannot be decoded, so it is recognised only as that of `cluster` or `topic`.
 pub(crate) fn split_uri<'a>(
@@ -304,7 +308,8 @@ pub(crate) fn split_uri<'a>(
     Some((address, origin, key.ok()?))
 }
 
-/// Reverses [`encoded`] for a name that consists of visible ASCII characters, and can therefore be shown in messages.
+/// Reverses [`encoded`] for a name that consists of visible ASCII characters, and can therefore be
+/// shown in messages.
 fn decoded(segment: &str) -> Option<String> {
     let mut parts = segment.split('=');
     let mut name = parts.next()?.to_owned();
@@ -352,8 +357,9 @@ fn is_day(folder: &str) -> bool {
     })
 }
 
-/// Encodes a name as one key segment. The characters that Kafka allows in topic names are kept, except for a leading
-/// dot. Every other byte becomes `=XX`. A name that is too long for a file system is replaced with its digest.
+/// Encodes a name as one key segment. The characters that Kafka allows in topic names are kept,
+/// except for a leading dot. Every other byte becomes `=XX`. A name that is too long for a file
+/// system is replaced with its digest.
 fn encoded(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     for (at, byte) in name.bytes().enumerate() {

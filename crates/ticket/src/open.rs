@@ -1,7 +1,8 @@
 //! Validates and decompresses a batch so that it can be rewritten.
 //!
-//! An open batch has a correct checksum, so corrupted data never receives a new one. Kafka's readers can parse all of
-//! its records, and each record has its declared length. Any other batch is not opened.
+//! An open batch has a correct checksum, so corrupted data never receives a new one. Kafka's
+//! readers can parse all of its records, and each record has its declared length. Any other batch
+//! is not opened.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -70,8 +71,8 @@ pub struct OpenBatch {
 }
 
 impl OpenBatch {
-    /// Opens `batch`, which must be exactly one batch with at most `max_records_bytes` of uncompressed records. An
-    /// uncompressed batch is not copied.
+    /// Opens `batch`, which must be exactly one batch with at most `max_records_bytes` of
+    /// uncompressed records. An uncompressed batch is not copied.
     ///
     /// # Errors
     /// See [`OpenBatchError`].
@@ -98,7 +99,8 @@ impl OpenBatch {
         Self::validate(batch, |_, _, _| Ok(records))
     }
 
-    /// Validates the header, and then the records that `records_of` returns for the codec, payload and record count.
+    /// Validates the header, and then the records that `records_of` returns for the codec, payload
+    /// and record count.
     fn validate(
         batch: &Bytes,
         records_of: impl FnOnce(Codec, &Bytes, u32) -> Result<Bytes, OpenBatchError>,
@@ -131,8 +133,9 @@ impl OpenBatch {
         })
     }
 
-    /// Returns the number of bytes that [`OpenBatch::open`] would allocate, so that they can be reserved first. The
-    /// decoded output is discarded. Returns `None` if it exceeds `max_bytes` or the batch cannot be decoded.
+    /// Returns the number of bytes that [`OpenBatch::open`] would allocate, so that they can be
+    /// reserved first. The decoded output is discarded. Returns `None` if it exceeds `max_bytes` or
+    /// the batch cannot be decoded.
     pub fn allocation_bytes(batch: &[u8], max_bytes: u64, decoders: &mut Decoders) -> Option<u64> {
         let header = BatchHeader::read(batch).ok()?;
         let payload = batch.get(BATCH_HEADER_BYTES..)?;
@@ -240,7 +243,8 @@ impl DecodeSink for ByteCounter {
     }
 }
 
-/// A decoder sink that keeps the output, and parses its records to find where Kafka would stop reading.
+/// A decoder sink that keeps the output, and parses its records to find where Kafka would stop
+/// reading.
 struct DecodedRecords {
     bytes: Vec<u8>,
     stream: RecordStream,
@@ -269,8 +273,8 @@ impl DecodeSink for DecodedRecords {
         }
     }
 
-    /// Rejects the batch if records are missing. Kafka would misread the end of data as a byte, and no client writes
-    /// this.
+    /// Rejects the batch if records are missing. Kafka would misread the end of data as a byte, and
+    /// no client writes this.
     fn false_end(&mut self) -> ControlFlow<()> {
         self.seam()?;
         self.error = Some(OpenBatchError::Payload(DecodeError::Unsupported));

@@ -7,7 +7,8 @@ use sizegate_protocol::vocabulary::CODEC_BITS;
 use crate::open::OpenBatch;
 use crate::rewrite::{RewriteError, compress, int32, part, seal_with};
 
-/// Builds a batch with one record of `batch`, in the same codec, with a new timestamp and with `headers` after its own.
+/// Builds a batch with one record of `batch`, in the same codec, with a new timestamp and with
+/// `headers` after its own.
 ///
 /// # Errors
 /// See [`RewriteError`].

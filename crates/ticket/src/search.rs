@@ -10,7 +10,8 @@ use sizegate_protocol::vocabulary::Codec;
 
 use crate::keys::TICKET_HEADER;
 
-/// The maximum that is decompressed of one batch. No replica with a plausible budget offloads from a larger one.
+/// The maximum that is decompressed of one batch. No replica with a plausible budget offloads from
+/// a larger one.
 pub const MAX_SEARCHED_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// The result of a search.

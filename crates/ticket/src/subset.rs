@@ -1,7 +1,8 @@
-//! Builds a new batch from some records of a batch. If that has sequence numbers, the new batch needs a record for each.
+//! Builds a new batch from some records of a batch. If that has sequence numbers, the new batch
+//! needs a record for each.
 //!
-//! The new batch keeps the codec, and each record keeps its timestamp, key, value and headers. The records are numbered
-//! from zero, as the broker requires.
+//! The new batch keeps the codec, and each record keeps its timestamp, key, value and headers. The
+//! records are numbered from zero, as the broker requires.
 
 use std::ops::Range;
 
@@ -86,8 +87,8 @@ impl<'a> Subset<'a> {
         self.push_without(parts, &[], 0, headers)
     }
 
-    /// Appends a record like [`Subset::push`], without `removed_count` of its own headers. `removed` has their positions
-    /// in the batch's records, in ascending order.
+    /// Appends a record like [`Subset::push`], without `removed_count` of its own headers.
+    /// `removed` has their positions in the batch's records, in ascending order.
     ///
     /// # Errors
     /// See [`RewriteError`].
@@ -144,7 +145,8 @@ impl<'a> Subset<'a> {
     ) -> Result<(), RewriteError> {
         let records = self.batch.records();
         let head = records.get(parts.head.clone()).unwrap_or_default();
-        // The attributes take one byte, and the timestamp delta ends at the next byte without a continuation bit.
+        // The attributes take one byte, and the timestamp delta ends at the next byte without a
+        // continuation bit.
         let delta_end = head.iter().skip(1).position(|byte| byte & 0x80 == 0);
         let kept = delta_end.and_then(|end| head.get(..end.saturating_add(2)));
         let mut front = kept.ok_or(RewriteError::Mismatch)?.to_vec();

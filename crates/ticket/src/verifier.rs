@@ -1,10 +1,12 @@
-//! Decides whether a ticket is valid in the topic in which it was found, and locates its object. The proxy and the
-//! commands share this decision.
+//! Decides whether a ticket is valid in the topic in which it was found, and locates its object.
+//! The proxy and the commands share this decision.
 //!
-//! A ticket's URI names a store and an origin. The ticket is valid if the origin is the local topic or is trusted there,
-//! the signature confirms that origin, and the store is configured under a current or an earlier address.
+//! A ticket's URI names a store and an origin. The ticket is valid if the origin is the local topic
+//! or is trusted there, the signature confirms that origin, and the store is configured under a
+//! current or an earlier address.
 //!
-//! Invariant: trust is checked once, from the origin to the local topic, so it is neither symmetric nor transitive.
+//! Invariant: trust is checked once, from the origin to the local topic, so it is neither symmetric
+//! nor transitive.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,7 +57,8 @@ pub enum RejectionCause {
     Signature(Location),
     /// The ticket is genuine, but no store is configured with this address.
     UnknownStore(String),
-    /// The URI names an origin that is not trusted in the topic. The signature has not confirmed it.
+    /// The URI names an origin that is not trusted in the topic. The signature has not confirmed
+    /// it.
     UntrustedOrigin(Origin),
 }
 
@@ -148,7 +151,8 @@ impl Verifier {
                 .is_some_and(|trust| trust.allows(cluster, topic, origin))
     }
 
-    /// Verifies a record of `topic` in `cluster`. Returns `None` if the record has no ticket header.
+    /// Verifies a record of `topic` in `cluster`. Returns `None` if the record has no ticket
+    /// header.
     pub fn verify(
         &self,
         cluster: &str,
@@ -276,7 +280,8 @@ mod tests {
         (ticket, signature)
     }
 
-    /// A trust policy that lets the topic `copy` hold tickets that were issued for topic `a` of cluster `east`.
+    /// A trust policy that lets the topic `copy` hold tickets that were issued for topic `a` of
+    /// cluster `east`.
     #[derive(Debug)]
     struct EastInCopy;
 
@@ -312,7 +317,8 @@ mod tests {
             (REFERENCE_STORE, StoreKind::Reference),
             ("gs://old", StoreKind::Reference),
         ] {
-            // The last topic name becomes too long for a segment of an object key when its leading dot is escaped.
+            // The last topic name becomes too long for a segment of an object key when its leading
+            // dot is escaped.
             for topic in ["a", ".hidden", &format!(".{}", "a".repeat(248))] {
                 for layout in KeyLayout::ALL {
                     let issued = issue(address, "west", topic, *layout);

@@ -1,11 +1,12 @@
-//! Converts Prometheus' text format to OpenMetrics 1.0: counter families lose `_total`, bucket bounds become floats,
-//! and the text ends with `# EOF`.
+//! Converts Prometheus' text format to OpenMetrics 1.0: counter families lose `_total`, bucket
+//! bounds become floats, and the text ends with `# EOF`.
 //!
 //! Invariants: the values of other labels never change, and no two families share a name.
 
 use std::collections::HashSet;
 
-/// The start of a bucket bound. A label value cannot contain it, because quotes in values are escaped.
+/// The start of a bucket bound. A label value cannot contain it, because quotes in values are
+/// escaped.
 const BOUND_LABEL: &str = "le=\"";
 const COUNTER_SUFFIX: &str = "_total";
 
@@ -16,7 +17,8 @@ pub(super) fn convert(text: &str) -> String {
         .filter_map(|line| parse_comment(line, "# TYPE "))
         .map(|(name, _)| name)
         .collect();
-    // If a counter's short name belongs to another family, the counter keeps its full name and gets the type `unknown`.
+    // If a counter's short name belongs to another family, the counter keeps its full name and gets
+    // the type `unknown`.
     let short = |name: &str| {
         let short = name.strip_suffix(COUNTER_SUFFIX)?;
         (!names.contains(short)).then(|| short.to_owned())

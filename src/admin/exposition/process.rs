@@ -7,12 +7,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::process::{Resource, getrlimit};
 
-/// Clock ticks per second in `/proc/self/stat` (`USER_HZ`), which is 100 on every supported Linux platform.
+/// Clock ticks per second in `/proc/self/stat` (`USER_HZ`), which is 100 on every supported Linux
+/// platform.
 const TICKS_PER_SECOND: f64 = 100.0;
 const KIBIBYTE: f64 = 1024.0;
 
-/// Appends the `process_*` families under the names that Prometheus' client libraries use. Values that the system does
-/// not report are omitted; without `/proc`, as on macOS, only the start time remains.
+/// Appends the `process_*` families under the names that Prometheus' client libraries use. Values
+/// that the system does not report are omitted; without `/proc`, as on macOS, only the start time
+/// remains.
 pub(in crate::admin) fn write_process(text: &mut String, started_at: SystemTime) {
     let started_at = started_at
         .duration_since(UNIX_EPOCH)
@@ -62,7 +64,8 @@ pub(in crate::admin) fn write_process(text: &mut String, started_at: SystemTime)
 
 fn cpu_seconds() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The name in parentheses may contain spaces. User and system time are the 12th and 13th fields after it.
+    // The name in parentheses may contain spaces. User and system time are the 12th and 13th fields
+    // after it.
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
     let user: f64 = fields.next()?.parse().ok()?;

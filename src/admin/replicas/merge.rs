@@ -1,7 +1,7 @@
 //! Merges the responses of several replicas into one. Performs no I/O.
 //!
-//! Invariant: only values of the expected shape are taken from a peer, and their number and length are bounded. An
-//! entry of any other shape is dropped.
+//! Invariant: only values of the expected shape are taken from a peer, and their number and length
+//! are bounded. An entry of any other shape is dropped.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,8 @@ use sizegate_protocol::vocabulary::Gate;
 const MAX_ROWS: usize = 20_000;
 /// The maximum number of entries in any other array or map.
 const MAX_ENTRIES: usize = 1_000;
-/// The maximum length of a string. A refusal's text has up to 4,096 bytes, and configuration errors may be longer.
+/// The maximum length of a string. A refusal's text has up to 4,096 bytes, and configuration errors
+/// may be longer.
 const MAX_TEXT_CHARS: usize = 8_192;
 
 /// The fields of an object. A missing field counts as null.
@@ -25,12 +26,13 @@ pub(super) enum MergeStrategy {
     Merged(Fields),
     /// Like `Merged`, followed by a step that compares the merged fields with each other.
     MergedThen(Fields, fn(&mut Value)),
-    /// The local response is kept, and these fields of each replica's response are added to the list of replicas.
-    /// A final step then compares the replicas.
+    /// The local response is kept, and these fields of each replica's response are added to the
+    /// list of replicas. A final step then compares the replicas.
     PerReplica(Fields, fn(&mut Value)),
 }
 
-/// The type of a value and the way two values are merged. `Text`, `Count` and `Number` keep the first value.
+/// The type of a value and the way two values are merged. `Text`, `Count` and `Number` keep the
+/// first value.
 pub(super) enum MergeRule {
     Text,
     Count,
@@ -47,14 +49,16 @@ pub(super) enum MergeRule {
     SumEach,
     /// A map of numbers, added by key.
     SumByKey,
-    /// An optional maximum for each gate that measures bytes, keyed by the name of the gate's limit.
+    /// An optional maximum for each gate that measures bytes, keyed by the name of the gate's
+    /// limit.
     MaxByGate,
     /// A set of strings.
     Texts,
     /// A value that is taken only from the local response.
     LocalOnly,
     Optional(&'static MergeRule),
-    /// A flag, count or list that replicas of the previous release omit. It then counts as false, 0 or empty.
+    /// A flag, count or list that replicas of the previous release omit. It then counts as false, 0
+    /// or empty.
     Added(&'static MergeRule),
     Object(Fields),
     Rows(&'static Rows),
@@ -62,12 +66,14 @@ pub(super) enum MergeRule {
 
 /// A list of objects.
 pub(super) struct Rows {
-    /// The fields that identify a row. Rows with the same key are merged; without a key, all rows are kept.
+    /// The fields that identify a row. Rows with the same key are merged; without a key, all rows
+    /// are kept.
     pub key: &'static [&'static str],
-    /// The field that decides which of two rows is newer. The newer row supplies the values that are not aggregated.
+    /// The field that decides which of two rows is newer. The newer row supplies the values that
+    /// are not aggregated.
     pub newest: Option<&'static str>,
-    /// If set, rows name the replicas that they came from. With a key, a replica is named only if this field is not
-    /// null in its row.
+    /// If set, rows name the replicas that they came from. With a key, a replica is named only if
+    /// this field is not null in its row.
     pub attribute_by: Option<&'static str>,
     pub order: Order,
     pub fields: Fields,
@@ -81,8 +87,8 @@ pub(super) enum Order {
     Descending(&'static str),
 }
 
-/// Merges the local response (`own`) with those of the peers (`others`), each paired with its replica's name.
-/// `replicas` lists every replica that was queried.
+/// Merges the local response (`own`) with those of the peers (`others`), each paired with its
+/// replica's name. `replicas` lists every replica that was queried.
 pub(super) fn merge_responses(
     strategy: &MergeStrategy,
     own: (String, Value),
@@ -253,7 +259,8 @@ impl MergeRule {
     }
 }
 
-/// The fields that name a row's origin: `REPLICAS` in merged rows, and `REPLICA` in lists without a key.
+/// The fields that name a row's origin: `REPLICAS` in merged rows, and `REPLICA` in lists without a
+/// key.
 const REPLICAS: &str = "replicas";
 const REPLICA: &str = "replica";
 

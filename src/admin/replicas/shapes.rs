@@ -11,8 +11,8 @@ use super::merge::{Fields, MergeRule, MergeStrategy, Rows};
 use crate::admin::health::add_replicas_health;
 use crate::admin::lingering::list_producers_once;
 
-/// Returns how the responses for a path are combined, or `None` if all replicas would give the same response or the
-/// path answers a question.
+/// Returns how the responses for a path are combined, or `None` if all replicas would give the same
+/// response or the path answers a question.
 pub(super) fn merge_strategy(path: &str) -> Option<&'static MergeStrategy> {
     let (_, strategy) = PATHS.iter().find(|(known, _)| *known == path)?;
     Some(strategy)

@@ -1,6 +1,8 @@
-//! Reports the configured limits that a family keeps from taking effect, and those that can block a dead letter.
+//! Reports the configured limits that a family keeps from taking effect, and those that can block a
+//! dead letter.
 //!
-//! The limits come from the proxy's own policy. Without a cluster, a glob stands for the topics that it matches.
+//! The limits come from the proxy's own policy. Without a cluster, a glob stands for the topics
+//! that it matches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +12,8 @@ use sizegate_config::{Config, ConfiguredLimit, FamilyConfig, MAIN, TopicPattern,
 use sizegate_policy::{Limit, MemberLimit, Policy, TopicPolicy};
 use sizegate_protocol::vocabulary::{Action, Gate, LIMITS};
 
-/// The longest chain of families that is followed. The work grows with the cube of a chain's length.
+/// The longest chain of families that is followed. The work grows with the cube of a chain's
+/// length.
 const MAX_HOPS: usize = 16;
 
 /// Returns one sentence for each limit that a family lowers or cannot apply.
@@ -157,7 +160,8 @@ fn lowered(policy: &Policy, main: &str) -> Vec<String> {
     let describe = |limit: &Limit| {
         let source = match limit.member_limit.as_ref()? {
             MemberLimit::Rule(rule) => setter(Some(rule)),
-            // Every family has a writer, which matters here only if the main topic's own limits promise more.
+            // Every family has a writer, which matters here only if the main topic's own limits
+            // promise more.
             MemberLimit::Writer if record_bytes? > limit.value => {
                 "writer_max_request_size".to_owned()
             }

@@ -11,12 +11,13 @@ use sizegate_net::http::{Get, Server};
 
 use crate::cli::{ConfigArgs, FAILED, FINDINGS, FINE, USAGE, print, print_config_errors};
 
-/// The timeout of the whole check. Container engines allow a health check 30 s; kubelet allows 1 s by default.
+/// The timeout of the whole check. Container engines allow a health check 30 s; kubelet allows 1 s
+/// by default.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum size of the response. `/readyz` returns a few sentences.
 const MAX_RESPONSE_BYTES: usize = 16 * 1024;
-/// An address that satisfies the configuration, and is never contacted. No listener can have it (RFC 6761), so it is never
-/// taken for a loop.
+/// An address that satisfies the configuration, and is never contacted. No listener can have it
+/// (RFC 6761), so it is never taken for a loop.
 const UNUSED_BROKER: &str = "broker.invalid:9092";
 
 /// Checks the proxy that runs with this configuration.
@@ -61,7 +62,8 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
-/// Returns an address at which a listener can be reached: loopback if it is bound to all interfaces.
+/// Returns an address at which a listener can be reached: loopback if it is bound to all
+/// interfaces.
 fn reachable(bind: SocketAddr) -> SocketAddr {
     let ip = match bind.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

@@ -66,7 +66,8 @@ pub(super) fn advice_text(advice: &[String]) -> String {
     paragraphs.map(|text| format!("\n{text}")).collect()
 }
 
-/// Describes the headroom that detected retry and dead-letter topics get, if it applies to any limit.
+/// Describes the headroom that detected retry and dead-letter topics get, if it applies to any
+/// limit.
 fn room_text(config: &Config) -> Option<String> {
     let rules = config.rules.iter();
     let rules = rules.filter(|rule| !matches!(rule.action, Action::Divert | Action::Offload));
@@ -170,7 +171,8 @@ fn addresses(config: &Config) -> Vec<Vec<String>> {
     .collect()
 }
 
-/// Lists the `claim_check` settings. Store options and keys appear by name only, because their values may be secrets.
+/// Lists the `claim_check` settings. Store options and keys appear by name only, because their
+/// values may be secrets.
 fn claim_check_rows(claim: &ClaimCheck) -> Vec<Vec<String>> {
     let options: Vec<&str> = claim
         .store_options

@@ -1,7 +1,8 @@
-//! Checks that the configuration can still redeem the tickets in the cluster, for `check --cluster` and `doctor`.
+//! Checks that the configuration can still redeem the tickets in the cluster, for `check --cluster`
+//! and `doctor`.
 //!
-//! The check is best effort, because `check --cluster` often runs without access to the store or to records. Anything
-//! that cannot be read becomes a note and does not change the exit code.
+//! The check is best effort, because `check --cluster` often runs without access to the store or to
+//! records. Anything that cannot be read becomes a note and does not change the exit code.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -36,7 +37,8 @@ pub(in crate::cli) struct Audit {
     pub(super) unread: Option<String>,
 }
 
-/// Compares the configured keys with the store's markers and with the oldest and newest tickets of suspect topics.
+/// Compares the configured keys with the store's markers and with the oldest and newest tickets of
+/// suspect topics.
 pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster) -> Audit {
     let config = comparison.config;
     let claim = config.claim_check.as_ref();
@@ -87,7 +89,8 @@ pub(in crate::cli) async fn audit(comparison: &Comparison<'_>, cluster: &Cluster
         queues.ok()
     };
     let (mut samples, queues) = tokio::join!(sampling, queues);
-    // A topic that is unrelated to this store and these rules belongs to another deployment on the same cluster.
+    // A topic that is unrelated to this store and these rules belongs to another deployment on the
+    // same cluster.
     samples.found.retain(
         |Sample {
              seen,

@@ -1,5 +1,5 @@
-//! The reasons why the set of referenced objects may be incomplete. A doubt protects every object that it could
-//! affect.
+//! The reasons why the set of referenced objects may be incomplete. A doubt protects every object
+//! that it could affect.
 
 /// Doubts beyond this number are only counted.
 const MAX_SHOWN: usize = 10;

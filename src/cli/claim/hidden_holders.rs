@@ -1,4 +1,5 @@
-//! Finds the hidden topics that would hold tickets, which the commands that compare retention cannot check.
+//! Finds the hidden topics that would hold tickets, which the commands that compare retention
+//! cannot check.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::cli::hidden;
 /// A hidden topic that holds tickets if it exists.
 pub(super) struct HiddenHolder {
     pub unread: UnreadFact,
-    /// Whether the configuration has its name. A derived name, such as a fallback topic's, may never have been in use.
+    /// Whether the configuration has its name. A derived name, such as a fallback topic's, may
+    /// never have been in use.
     pub is_named: bool,
 }
 

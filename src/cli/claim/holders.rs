@@ -1,7 +1,9 @@
-//! Finds the topics of one cluster that may hold the tickets of some other topics, in the same cluster or in another.
+//! Finds the topics of one cluster that may hold the tickets of some other topics, in the same
+//! cluster or in another.
 //!
-//! A topic that is missing from the cluster's list may only be hidden from our credentials. It counts as absent only if
-//! the broker answers a request for its name with `UNKNOWN_TOPIC_OR_PARTITION (3)`.
+//! A topic that is missing from the cluster's list may only be hidden from our credentials. It
+//! counts as absent only if the broker answers a request for its name with
+//! `UNKNOWN_TOPIC_OR_PARTITION (3)`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -109,7 +111,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Returns the issuers whose tickets one of these topics may hold. A topic that is no issuer's relative may hold anyone's.
+    /// Returns the issuers whose tickets one of these topics may hold. A topic that is no issuer's
+    /// relative may hold anyone's.
     pub(super) fn issuers_in(
         &self,
         issuers: Issuers<'_>,
@@ -139,8 +142,9 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Returns these topics, the main topics that their records can come from, and the members of all of them. The other main
-    /// topics of a shared member are not included, because they send it other records.
+    /// Returns these topics, the main topics that their records can come from, and the members of
+    /// all of them. The other main topics of a shared member are not included, because they send it
+    /// other records.
     pub(super) fn families_of(&self, topics: &[&str]) -> BTreeSet<String> {
         let listed = self.comparison.facts.topics.iter();
         let names = Vec::from_iter(
@@ -165,7 +169,8 @@ impl ClusterView<'_> {
         found
     }
 
-    /// Returns the names that `claim_check.trusted_origins` gives to this cluster's copies of a topic.
+    /// Returns the names that `claim_check.trusted_origins` gives to this cluster's copies of a
+    /// topic.
     fn copies_of(&self, cluster_id: &str, topic: &str) -> Vec<String> {
         let origins = self.claim.trusted_origins.iter();
         origins
@@ -188,7 +193,8 @@ impl ClusterView<'_> {
                 topic: topic.clone(),
             });
         }
-        // Families grant trust by pattern, so only the proxy's own check tells which topics have it.
+        // Families grant trust by pattern, so only the proxy's own check tells which topics have
+        // it.
         let listed = self.comparison.facts.topics.iter();
         for topic in listed.map(|topic| &*topic.name) {
             let trusts = |origin| self.rules.verifier.trusts(self.id, topic, origin);
@@ -202,9 +208,11 @@ impl ClusterView<'_> {
         mains
     }
 
-    /// Returns these topics with every name under which their fallback, retry and dead-letter topics may exist.
+    /// Returns these topics with every name under which their fallback, retry and dead-letter
+    /// topics may exist.
     fn with_relatives(&self, mains: &BTreeSet<String>) -> BTreeSet<String> {
-        // A deleted topic's retry and dead-letter topics outlive it, so it takes part in the search for families.
+        // A deleted topic's retry and dead-letter topics outlive it, so it takes part in the search
+        // for families.
         let listed = self.comparison.facts.topics.iter();
         let names: Vec<Arc<str>> = listed
             .filter(|topic| !topic.is_internal)
@@ -234,8 +242,8 @@ impl ClusterView<'_> {
             .collect()
     }
 
-    /// Returns whether a topic's tickets may be copied to its family. That needs a consumer that receives tickets,
-    /// which is unknown for a topic that the configuration does not mention.
+    /// Returns whether a topic's tickets may be copied to its family. That needs a consumer that
+    /// receives tickets, which is unknown for a topic that the configuration does not mention.
     fn may_reach_members(&self, main: &str) -> bool {
         let mut families = self.comparison.config.families.members.iter();
         families.any(|family| family.trusts_tickets && family.main.matches(main))
@@ -269,7 +277,8 @@ impl ClusterView<'_> {
     }
 }
 
-/// Returns the retry and dead-letter topics that a record of this topic can reach, over any number of steps.
+/// Returns the retry and dead-letter topics that a record of this topic can reach, over any number
+/// of steps.
 fn relatives(families: &Families, topic: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     // A record that fails in a retry topic moves on to the other members of the same family.

@@ -1,4 +1,5 @@
-//! Connects to the clusters in `claim_check.mirrors`, each with the configuration that sizegate has there.
+//! Connects to the clusters in `claim_check.mirrors`, each with the configuration that sizegate has
+//! there.
 //!
 //! Invariant: a mirror is used only after it has reported its declared cluster id.
 
@@ -53,7 +54,8 @@ pub(super) struct OpenMirror {
 }
 
 impl OpenMirror {
-    /// Connects to a mirror that is expected to hold tickets of the cluster `issuer`, and lists its topics.
+    /// Connects to a mirror that is expected to hold tickets of the cluster `issuer`, and lists its
+    /// topics.
     pub(super) async fn connect(mirror: &Mirror, issuer: &str) -> Result<Self, MirrorError> {
         let path = mirror.config_file.as_deref();
         let path = path.ok_or(MirrorError::NoConfigFile)?;
@@ -130,8 +132,9 @@ impl OpenMirror {
     }
 }
 
-/// Loads a mirror's configuration. It may refer to environment variables, but the variables that override keys belong
-/// to this cluster: they would replace the mirror's brokers and credentials with ours.
+/// Loads a mirror's configuration. It may refer to environment variables, but the variables that
+/// override keys belong to this cluster: they would replace the mirror's brokers and credentials
+/// with ours.
 fn load(path: &Path) -> Result<Config, String> {
     let mut env = sizegate_config::process_env();
     env.retain(|name, _| !name.starts_with(ENV_PREFIX));

@@ -12,7 +12,8 @@ impl ClaimContext<'_> {
         self.stores.get(verified.location.store)
     }
 
-    /// Returns the current address of a ticket's object. It differs from the ticket's URI after a move.
+    /// Returns the current address of a ticket's object. It differs from the ticket's URI after a
+    /// move.
     pub(super) fn uri_of(&self, verified: &VerifiedTicket) -> String {
         let location = &verified.location;
         format!("{}/{}", self.address(location.store), location.key.key())
@@ -46,8 +47,9 @@ impl ClaimContext<'_> {
         Err(self.erased_or(verified, missing).await?)
     }
 
-    /// Verifies the value of a located object if the object's size is unexpected, because the size alone does not prove it
-    /// corrupt. Returns the size of the value that was read, or 0 if none was.
+    /// Verifies the value of a located object if the object's size is unexpected, because the size
+    /// alone does not prove it corrupt. Returns the size of the value that was read, or 0 if none
+    /// was.
     pub(super) async fn verify_if_resized(
         &self,
         verified: &VerifiedTicket,

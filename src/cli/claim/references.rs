@@ -1,11 +1,14 @@
-//! Collects the objects that tickets reference, in this cluster and its mirrors, for `orphans` and `gc`.
+//! Collects the objects that tickets reference, in this cluster and its mirrors, for `orphans` and
+//! `gc`.
 //!
 //! Invariants:
-//! * Any value that contains an object's key protects that object in both stores, whatever store address precedes the
-//!   key, whoever signed it and whether or not its transaction was committed. Only the digests of keys are held.
-//! * Mirrors are listed and read after this cluster. A ticket that a lagging mirror has yet to copy is still in this
-//!   cluster, and one that was copied and then deleted here is already there. In the opposite order, both reads could
-//!   miss it. A ticket that is in transit during both reads is found by the next run, while its object is in the trash.
+//! * Any value that contains an object's key protects that object in both stores, whatever store
+//!   address precedes the key, whoever signed it and whether or not its transaction was committed.
+//!   Only the digests of keys are held.
+//! * Mirrors are listed and read after this cluster. A ticket that a lagging mirror has yet to copy
+//!   is still in this cluster, and one that was copied and then deleted here is already there. In
+//!   the opposite order, both reads could miss it. A ticket that is in transit during both reads is
+//!   found by the next run, while its object is in the trash.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -165,7 +168,8 @@ impl References {
         incomplete
     }
 
-    /// Records the result of reading a topic of this cluster. Returns whether all of its references are known.
+    /// Records the result of reading a topic of this cluster. Returns whether all of its references
+    /// are known.
     fn conclude(
         &mut self,
         topic: &str,
@@ -205,7 +209,8 @@ impl References {
         is_complete
     }
 
-    /// Reads every topic of a mirror, because its trust settings do not show where a mirroring tool has put tickets.
+    /// Reads every topic of a mirror, because its trust settings do not show where a mirroring tool
+    /// has put tickets.
     async fn read_mirror(
         &mut self,
         mirror: &Mirror,
@@ -237,8 +242,9 @@ impl References {
             && !(store == StoreKind::Age && self.without_tickets.contains_key(prefix))
     }
 
-    /// Lists this cluster's objects of these topics, or of all topics if none is given, leaving out markers and trial
-    /// objects. Returns every reason why an object without a known ticket may still be needed.
+    /// Lists this cluster's objects of these topics, or of all topics if none is given, leaving out
+    /// markers and trial objects. Returns every reason why an object without a known ticket may
+    /// still be needed.
     pub(super) async fn list(
         &self,
         topics: &[String],
@@ -263,8 +269,9 @@ impl References {
                     }
                     used.insert(kind);
                     if !Namespace::is_marker(&object.key) {
-                        // The releases that redeem tickets for `gc` cannot read the reference store. Its objects never
-                        // expire, so a doubt about them would be permanent.
+                        // The releases that redeem tickets for `gc` cannot read the reference
+                        // store. Its objects never expire, so a doubt about them would be
+                        // permanent.
                         if kind == StoreKind::Age {
                             let topic = without_tickets.remove(prefix_of(&object.key));
                             doubts.extend(topic.map(Doubt::NoTickets));
@@ -339,7 +346,8 @@ impl TopicNames {
         self.0.get(prefix_of(key)).map(String::as_str)
     }
 
-    /// Returns the topic of an object key for display. For a deleted topic, uses the topic's segment of the key.
+    /// Returns the topic of an object key for display. For a deleted topic, uses the topic's
+    /// segment of the key.
     pub(super) fn topic_of(&self, key: &str) -> String {
         self.known(key).map_or_else(
             || {
@@ -359,7 +367,8 @@ pub(super) fn row_name(topic: &str, store: StoreKind) -> String {
     }
 }
 
-/// The first half of a key's digest, which is enough to tell keys apart. Nothing else of a ticket is kept.
+/// The first half of a key's digest, which is enough to tell keys apart. Nothing else of a ticket
+/// is kept.
 type KeyHash = [u8; 16];
 
 fn hash(key: &[u8]) -> KeyHash {

@@ -23,7 +23,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// The time that one partition may be without a leader.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_PARTITIONS: usize = 8;
-/// The number of offsets searched at either end of a partition. The smaller window usually finds the newest ticket.
+/// The number of offsets searched at either end of a partition. The smaller window usually finds
+/// the newest ticket.
 const WINDOWS: [i64; 2] = [16, 1_000];
 /// The maximum number of bytes read per window.
 const MAX_WINDOW_BYTES: u64 = 4 << 20;
@@ -54,7 +55,8 @@ pub(super) struct Samples {
     pub unsampled: u64,
 }
 
-/// The number of bytes that may still be read from a group of topics. Requests that are in flight can exceed it.
+/// The number of bytes that may still be read from a group of topics. Requests that are in flight
+/// can exceed it.
 struct Budget {
     left_bytes: Cell<u64>,
     spent: CancellationToken,
@@ -76,8 +78,8 @@ impl Budget {
     }
 }
 
-/// Samples topics in order until the time limit is reached: first the `likely` ones, and then `others`, which share
-/// [`SHARED_BYTES`].
+/// Samples topics in order until the time limit is reached: first the `likely` ones, and then
+/// `others`, which share [`SHARED_BYTES`].
 pub(super) async fn sample(
     cluster: &Cluster,
     (likely, others): (&[String], &[String]),
@@ -143,7 +145,8 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    /// Returns the bytes of one window. A topic's share covers the three windows of at least one partition.
+    /// Returns the bytes of one window. A topic's share covers the three windows of at least one
+    /// partition.
     fn window_bytes(&self) -> u64 {
         MAX_WINDOW_BYTES.min(self.max_bytes / 3)
     }
@@ -236,8 +239,8 @@ impl Sampler<'_> {
         Ok(found)
     }
 
-    /// Returns a record's ticket, if it was issued for this topic or for a trusted origin. Other copies are never
-    /// redeemed.
+    /// Returns a record's ticket, if it was issued for this topic or for a trusted origin. Other
+    /// copies are never redeemed.
     fn ticket(&self, batch: &OpenBatch, parts: &RecordParts, partition: i32) -> Option<Sample> {
         let mark = mark_of(batch, parts)?;
         let ticket = Ticket::from_json(batch.records().get(parts.value.clone()?)?).ok()?;

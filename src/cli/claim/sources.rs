@@ -1,5 +1,5 @@
-//! Determines whose objects a command examines, and which topics of this cluster must be read before one of those
-//! objects may be called unreferenced.
+//! Determines whose objects a command examines, and which topics of this cluster must be read
+//! before one of those objects may be called unreferenced.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use super::doubt::Doubt;
 use super::holders::{ClusterView, Issuers};
 use crate::cli::hidden;
 
-/// The topics whose objects a command examines, in addition to those that a rule offloads or redeems.
+/// The topics whose objects a command examines, in addition to those that a rule offloads or
+/// redeems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
     /// Only the topics named on the command line.
@@ -35,7 +36,8 @@ pub(super) struct Selection<'a> {
 
 /// The topics to read.
 pub(super) struct Sources {
-    /// Existing or hidden topics whose objects may be classified once the topics in `read` have been read.
+    /// Existing or hidden topics whose objects may be classified once the topics in `read` have
+    /// been read.
     pub owners: BTreeSet<String>,
     /// Topics that have objects and that the broker confirms do not exist.
     pub deleted: BTreeSet<String>,
@@ -98,8 +100,9 @@ fn owners(
     ruled.chain(others).map(str::to_owned).collect()
 }
 
-/// Makes a hidden topic an owner exactly if it has values. This covers the hidden `owners`, and the hidden topics that a rule
-/// offloads. One without values may have been deleted together with its ACLs, so it causes only a warning.
+/// Makes a hidden topic an owner exactly if it has values. This covers the hidden `owners`, and the
+/// hidden topics that a rule offloads. One without values may have been deleted together with its
+/// ACLs, so it causes only a warning.
 async fn settle_hidden(
     owners: &mut BTreeSet<String>,
     view: &ClusterView<'_>,
@@ -125,7 +128,8 @@ async fn settle_hidden(
     Ok(())
 }
 
-/// Rejects a topic on the command line that does not exist, unless it is a deleted one that the command may examine.
+/// Rejects a topic on the command line that does not exist, unless it is a deleted one that the
+/// command may examine.
 fn check_named(
     selection: Selection<'_>,
     absent: &BTreeSet<String>,

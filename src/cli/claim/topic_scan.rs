@@ -13,7 +13,8 @@ use sizegate_ticket::{OpenBatch, Ticket};
 use super::progress::ProgressLine;
 use super::tickets::MAX_DECODED_BATCH_BYTES;
 
-/// An upper bound on the length of an object key, which consists of a cluster id, a topic name, a date and a digest.
+/// An upper bound on the length of an object key, which consists of a cluster id, a topic name, a
+/// date and a digest.
 const MAX_KEY_BYTES: usize = 1024;
 
 /// The maximum age of a topic's offset ranges when its reader gets its turn to fetch. Older ranges
@@ -35,8 +36,8 @@ pub(super) struct ScannedRecord<'a> {
 impl ScannedRecord<'_> {
     /// Returns every run of key characters in the value that starts with a cluster's root.
     ///
-    /// Searching the bytes also finds tickets of later versions and tickets inside a dead letter's envelope. Parsing
-    /// also finds those that were written again with escaped slashes.
+    /// Searching the bytes also finds tickets of later versions and tickets inside a dead letter's
+    /// envelope. Parsing also finds those that were written again with escaped slashes.
     pub(super) fn keys<'a>(&'a self, root: &'a Finder<'_>) -> impl Iterator<Item = &'a [u8]> {
         let text = self.ticket.as_ref();
         let text = text.map_or(self.value, |ticket| ticket.uri.as_bytes());
@@ -49,9 +50,10 @@ impl ScannedRecord<'_> {
     }
 }
 
-/// Reads several topics at a time: every record that the partitions' leaders have when a topic's turn comes. That includes
-/// aborted transactions, and the overwritten records that the log cleaner has not removed yet. Returns the topics in their
-/// order, each with its number of unreadable batches.
+/// Reads several topics at a time: every record that the partitions' leaders have when a topic's
+/// turn comes. That includes aborted transactions, and the overwritten records that the log cleaner
+/// has not removed yet. Returns the topics in their order, each with its number of unreadable
+/// batches.
 pub(super) async fn scan_topics<'a>(
     cluster: &Cluster,
     cluster_id: &str,

@@ -1,6 +1,7 @@
 //! Parses a copy in a side topic, and builds the batch that returns it to its origin.
 //!
-//! Invariant: only the trailer is trusted. It consists of the last headers, which the proxy appends after the client's.
+//! Invariant: only the trailer is trusted. It consists of the last headers, which the proxy appends
+//! after the client's.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -42,7 +43,8 @@ impl Sequence {
     }
 }
 
-/// A period during which one connection received no error for a partition. No batch in it is a retry of another one in it.
+/// A period during which one connection received no error for a partition. No batch in it is a
+/// retry of another one in it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Attempt {
     pub connection: u32,
@@ -80,7 +82,8 @@ pub(super) struct DivertedRecord {
     pub sequence: Option<Sequence>,
     /// `None` in copies of releases before 0.20.0.
     pub attempt: Option<Attempt>,
-    /// The producer's timestamp, which a side topic with `LogAppendTime` stores but hides from consumers.
+    /// The producer's timestamp, which a side topic with `LogAppendTime` stores but hides from
+    /// consumers.
     pub produced_ms: Option<i64>,
     /// The timestamp that consumers of the side topic see, or −1 if there is none.
     pub timestamp_ms: i64,
@@ -93,14 +96,16 @@ pub(super) struct DivertedRecord {
     /// The values that a [`RedrivenRecord`] has in its fields of the same names.
     pub identity: Identity,
     pub content: Identity,
-    /// The identity after a redrive by a release before 0.7.0, which took `timestamp_ms` as the original timestamp.
+    /// The identity after a redrive by a release before 0.7.0, which took `timestamp_ms` as the
+    /// original timestamp.
     pub former_identity: Identity,
     /// A digest of the partition, client id, key, value and own headers.
     pub sent: Identity,
 }
 
 impl DivertedRecord {
-    /// Returns the time at which the copy was written. Without `LogAppendTime`, the producer's timestamp stands in for it.
+    /// Returns the time at which the copy was written. Without `LogAppendTime`, the producer's
+    /// timestamp stands in for it.
     pub(super) fn written_ms(&self) -> Option<i64> {
         Some(self.timestamp_ms).filter(|ms| *ms >= 0)
     }
@@ -139,7 +144,8 @@ pub(super) struct StoredCopy<'a> {
 }
 
 impl<'a> StoredCopy<'a> {
-    /// Parses a record. Returns `None` unless it was diverted from a topic for which `is_wanted` is true.
+    /// Parses a record. Returns `None` unless it was diverted from a topic for which `is_wanted` is
+    /// true.
     pub(super) fn read(
         is_wanted: impl Fn(&str) -> bool,
         at: Position,
@@ -210,7 +216,8 @@ impl<'a> StoredCopy<'a> {
 
     /// Builds the batch for the origin. Its size does not depend on `now_ms`.
     ///
-    /// Its timestamp is later than the copy's even if the producer's clock is ahead, because later runs search from there.
+    /// Its timestamp is later than the copy's even if the producer's clock is ahead, because later
+    /// runs search from there.
     pub(super) fn for_origin(&self, now_ms: i64) -> Result<Bytes, RewriteError> {
         let new_ms = self
             .record
@@ -239,14 +246,14 @@ fn key_and_value<'a>(batch: &'a OpenBatch, parts: &RecordParts) -> [Option<&'a [
     [bytes(&parts.key), bytes(&parts.value)]
 }
 
-/// Digests the key and the value. An identity includes them, because a recreated side topic repeats positions and a client can
-/// send the same headers.
+/// Digests the key and the value. An identity includes them, because a recreated side topic repeats
+/// positions and a client can send the same headers.
 fn payload(batch: &OpenBatch, parts: &RecordParts) -> Identity {
     Identity::of(&key_and_value(batch, parts).map(Option::unwrap_or_default))
 }
 
-/// Digests the parts of a record that a redrive preserves. An earlier release's redrive keeps the headers of later trailers as if
-/// they were the client's.
+/// Digests the parts of a record that a redrive preserves. An earlier release's redrive keeps the
+/// headers of later trailers as if they were the client's.
 fn content(partition: i32, batch: &OpenBatch, parts: &RecordParts) -> Identity {
     let headers = Headers::of(parts, batch.records());
     let is_added = |name: &[u8]| {
@@ -268,8 +275,8 @@ fn parse_topic_id(text: &[u8]) -> Option<Uuid> {
     Uuid::try_parse_ascii(text).ok()
 }
 
-/// Removes the last header if it has this name and an empty or valid value. In a copy of an earlier version, a header with that
-/// name and another value is the client's.
+/// Removes the last header if it has this name and an empty or valid value. In a copy of an earlier
+/// version, a header with that name and another value is the client's.
 fn pop_optional<T>(
     batch: &OpenBatch,
     parts: &mut RecordParts,

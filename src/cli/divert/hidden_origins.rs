@@ -1,4 +1,5 @@
-//! Finds the diverting topics that are hidden from the login, whose records could otherwise expire without a reminder.
+//! Finds the diverting topics that are hidden from the login, whose records could otherwise expire
+//! without a reminder.
 
 use std::collections::BTreeSet;
 use std::slice;

@@ -1,4 +1,5 @@
-//! Finds every limit that a returning record exceeds. The proxy stops measuring at the first, but the operator must raise all.
+//! Finds every limit that a returning record exceeds. The proxy stops measuring at the first, but
+//! the operator must raise all.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -25,7 +26,8 @@ pub(super) struct NeededLimit {
     pub key: &'static str,
     /// The smallest value that accepts the record.
     pub value: u64,
-    /// Whether the topic's rule or the top-level `limits` set it. Any other limit protects a broker or a dead letter.
+    /// Whether the topic's rule or the top-level `limits` set it. Any other limit protects a broker
+    /// or a dead letter.
     #[serde(skip)]
     pub is_by_rule: bool,
 }

@@ -17,7 +17,8 @@ pub(super) enum Status {
     Withheld(Withheld),
 }
 
-/// Returns the status of each copy. `is_included` tells the reasons that the operator has overridden.
+/// Returns the status of each copy. `is_included` tells the reasons that the operator has
+/// overridden.
 pub(super) fn plan(
     copies: &[DivertedRecord],
     history: &History,
@@ -86,7 +87,8 @@ fn is_from_earlier_topic(copy: &DivertedRecord, history: &History) -> bool {
     is_earlier_topic(copy.topic_id.unwrap_or_default(), history.topic_id)
 }
 
-/// Groups the equal copies that may be attempts to send one record: those with the same timestamp or the same sequence number.
+/// Groups the equal copies that may be attempts to send one record: those with the same timestamp
+/// or the same sequence number.
 fn attempts(mut equal: Vec<&DivertedRecord>) -> Vec<Vec<&DivertedRecord>> {
     equal.sort_by_key(|copy| copy.produced_ms);
     let mut groups = HashMap::<_, Vec<_>>::new();
@@ -101,11 +103,12 @@ fn attempts(mut equal: Vec<&DivertedRecord>) -> Vec<Vec<&DivertedRecord>> {
     groups.into_values().collect()
 }
 
-/// Returns the repeats in a group of equal copies: those that repeat a sequence number, and then those that exceed the largest
-/// number that is known to be distinct, less those already redriven.
+/// Returns the repeats in a group of equal copies: those that repeat a sequence number, and then
+/// those that exceed the largest number that is known to be distinct, less those already redriven.
 fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> {
     let expired = group.first().map_or(0, |copy| history.expired_equals(copy));
-    // The originals are those that are back, and then those that can be sent. The sort is stable, so the rest keep their order.
+    // The originals are those that are back, and then those that can be sent. The sort is stable,
+    // so the rest keep their order.
     group.sort_by_key(|copy| {
         (
             !history.redriven.contains(&copy.identity),
@@ -126,12 +129,14 @@ fn repeats(mut group: Vec<&DivertedRecord>, history: &History) -> Vec<Identity> 
             retries.push(copy);
         }
     }
-    // Copies are distinct within one producer epoch, or else within one diversion. Clients renumber their retries in a new epoch.
+    // Copies are distinct within one producer epoch, or else within one diversion. Clients renumber
+    // their retries in a new epoch.
     let by_sender = largest_group(&candidates, |copy| {
         let producer = copy.sequence.map(|sequence| sequence.producer);
         Some(producer.ok_or(&copy.refusal_id))
     });
-    // They are also distinct within one attempt, because a retry follows an error or a new connection.
+    // They are also distinct within one attempt, because a retry follows an error or a new
+    // connection.
     let originals = by_sender.max(largest_group(&candidates, |copy| {
         Some((copy.attempt?, &copy.diversion.address))
     }));

@@ -39,9 +39,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Returns the size of a batch of `records` copies of the record, compressed as `library` would, or `None` if it would
-/// be sent uncompressed. Libraries differ in their snappy framing, and some skip compression that does not shrink a
-/// batch.
+/// Returns the size of a batch of `records` copies of the record, compressed as `library` would, or
+/// `None` if it would be sent uncompressed. Libraries differ in their snappy framing, and some skip
+/// compression that does not shrink a batch.
 ///
 /// # Errors
 /// Returns a message if the encoder fails.

@@ -1,4 +1,5 @@
-//! `sizegate explain --error`: diagnoses an error message and, with a cluster or a proxy, continues to the complete answer.
+//! `sizegate explain --error`: diagnoses an error message and, with a cluster or a proxy, continues
+//! to the complete answer.
 
 use std::io::Read as _;
 
@@ -110,10 +111,12 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         Ok(Some(reply)) => {
             // The answer knows the topic and its rule, so it decides whether to advise diverting.
             diagnosis.safest = None;
-            // Otherwise, the settings have changed since, or the error depends on something that the question lacks.
+            // Otherwise, the settings have changed since, or the error depends on something that
+            // the question lacks.
             let is_reproduced = reply.code == FINDINGS
                 && diagnosis.refused_by.map(By::label) == reply.outcome.refused_by.as_deref();
-            // The message may not show that its topic offloads, in which case its own advice would be wrong.
+            // The message may not show that its topic offloads, in which case its own advice would
+            // be wrong.
             let is_superseded = diagnosis.question.producer.refused_batch_bytes.is_some()
                 && reply.outcome.action.as_deref() == Some(Action::Offload.label());
             let start = if is_reproduced || is_superseded {
@@ -169,7 +172,8 @@ struct RememberedRefusal {
     text: String,
 }
 
-/// Diagnoses the latest refusal that any replica remembers for the topic and for the library that wrote the pasted text.
+/// Diagnoses the latest refusal that any replica remembers for the topic and for the library that
+/// wrote the pasted text.
 fn latest_refusal(
     args: &ExplainArgs,
     given: &Question,
@@ -210,7 +214,8 @@ fn latest_refusal(
             return None;
         }
         let recorded = client_name(&client_id, software.as_deref());
-        // The text can name a program, such as a log shipper, that the proxy knows only by its library.
+        // The text can name a program, such as a log shipper, that the proxy knows only by its
+        // library.
         let is_program = recorded.is_some_and(|name| Library::from_label(name).is_none());
         let named = if given.client.is_some() || !is_program {
             asked.client.clone()

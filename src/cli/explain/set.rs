@@ -1,4 +1,5 @@
-//! `sizegate explain TOPIC --set KEY=VALUE`: predicts the verdict on a request that sets these topic configs.
+//! `sizegate explain TOPIC --set KEY=VALUE`: predicts the verdict on a request that sets these
+//! topic configs.
 
 use std::process::ExitCode;
 
@@ -165,7 +166,8 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode, Failure> {
     }))
 }
 
-/// Has the broker validate the change without making it. Returns its objection, or fails with the reason why it was not asked.
+/// Has the broker validate the change without making it. Returns its objection, or fails with the
+/// reason why it was not asked.
 fn ask_broker(
     args: &ExplainArgs,
     config: &Config,
@@ -203,7 +205,8 @@ fn ask_broker(
     }
 }
 
-/// Returns the reason why the broker would refuse the value of a size or retention config (`LogConfig`).
+/// Returns the reason why the broker would refuse the value of a size or retention config
+/// (`LogConfig`).
 fn invalid_value(key: &str, op: &ConfigOp) -> Option<String> {
     let ConfigOp::Set(value) = op else {
         return None;

@@ -1,4 +1,5 @@
-//! Builds the probe's steps: for each effective limit, a record just within it and one just above it.
+//! Builds the probe's steps: for each effective limit, a record just within it and one just above
+//! it.
 
 use std::sync::Arc;
 
@@ -35,7 +36,8 @@ pub(super) struct Step {
     record: Record,
 }
 
-/// The sizes of a record's parts. The content is random, or one repeated letter if the batch is compressed.
+/// The sizes of a record's parts. The content is random, or one repeated letter if the batch is
+/// compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Record {
     key_bytes: usize,
@@ -55,7 +57,8 @@ pub(super) fn limits(shared: &Arc<Shared>, topic: &str, known: &Lookup) -> Vec<L
     limits
 }
 
-/// Returns three steps per limit: at the limit, one byte above it, and one byte above it but compressed.
+/// Returns three steps per limit: at the limit, one byte above it, and one byte above it but
+/// compressed.
 pub(super) fn steps(limits: &[Limit]) -> Vec<Step> {
     // A limit too small for the header would refuse every rung and hide all other limits.
     let forbids_header =
@@ -101,7 +104,8 @@ impl Record {
                 ..self
             },
         };
-        // Every size grows with the part, so binary search finds the smallest part that reaches `bytes`.
+        // Every size grows with the part, so binary search finds the smallest part that reaches
+        // `bytes`.
         let mut low = 0usize;
         let mut high = usize::try_from(bytes).ok()?;
         while low < high {
@@ -133,7 +137,8 @@ impl Record {
 
     /// Computes Kafka's `AbstractRecords.estimateSizeInBytesUpperBound`.
     fn estimate(self) -> u64 {
-        // Count the body without the attributes, timestamp delta and offset delta (one byte each) or the length prefix.
+        // Count the body without the attributes, timestamp delta and offset delta (one byte each)
+        // or the length prefix.
         let body = self.body(Filling::None).len() as u64;
         sizegate_protocol::batch::ESTIMATE_OVERHEAD_BYTES.saturating_add(body.saturating_sub(3))
     }

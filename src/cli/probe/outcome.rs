@@ -41,8 +41,8 @@ impl SendOutcome {
             Self::Response(response) if response.error_code == 0 => RefusedBy::Nobody,
             Self::Response(response) => {
                 let text = response.text.as_deref().unwrap_or_default();
-                // Only the text identifies the sender. One that starts with "sizegate forwarded" explains a refusal by the
-                // broker.
+                // Only the text identifies the sender. One that starts with "sizegate forwarded"
+                // explains a refusal by the broker.
                 if text.starts_with("sizegate refused ") || text.starts_with("sizegate: ") {
                     RefusedBy::Sizegate
                 } else {
@@ -74,7 +74,8 @@ impl SendOutcome {
         format!("nothing was tested, because {cause}")
     }
 
-    /// Describes the outcome for the table. The refusing gate may differ from the one under test if its limit is lower.
+    /// Describes the outcome for the table. The refusing gate may differ from the one under test if
+    /// its limit is lower.
     pub(super) fn summary(&self) -> String {
         match (self.refused_by(), self.gate()) {
             (RefusedBy::Nobody, _) => "accepted".to_owned(),

@@ -102,7 +102,8 @@ impl ProbeReport {
         for (_, through, direct) in &shown {
             for (route, found) in [("through sizegate", through), ("direct to broker", direct)] {
                 let error = found.error_text();
-                // One example of each kind is enough, without the fields that are meant for programs.
+                // One example of each kind is enough, without the fields that are meant for
+                // programs.
                 let error = error.split(" [gate=").next().unwrap_or_default();
                 if error.is_empty() {
                     continue;

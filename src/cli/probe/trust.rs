@@ -1,4 +1,5 @@
-//! Chooses the CA that verifies the running proxy, and names the proxy in the errors of that verification.
+//! Chooses the CA that verifies the running proxy, and names the proxy in the errors of that
+//! verification.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use crate::cli::with_cluster;
 
 const CA_FLAG: &str = "--ca-file";
 
-/// Gives `through` the brokers' CA if the operator has named none and that CA verifies the proxy, as it does for most clients.
+/// Gives `through` the brokers' CA if the operator has named none and that CA verifies the proxy,
+/// as it does for most clients.
 pub(super) fn with_default_ca(through: Config, config: &Config) -> Config {
     let brokers_ca = config
         .cluster
@@ -36,7 +38,8 @@ pub(super) fn with_default_ca(through: Config, config: &Config) -> Config {
     }
 }
 
-/// Builds the state of a client of the proxy. Its TLS errors name the proxy and the probe's flags, and not a broker's settings.
+/// Builds the state of a client of the proxy. Its TLS errors name the proxy and the probe's flags,
+/// and not a broker's settings.
 pub(super) fn client_of_proxy(through: &Config) -> Result<Arc<Shared>, String> {
     // The brokers' connector has already read the other files.
     match Connector::new(&through.cluster) {

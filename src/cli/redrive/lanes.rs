@@ -1,7 +1,9 @@
-//! Writes the records of a redrive: those of one partition in order, and different partitions at the same time.
+//! Writes the records of a redrive: those of one partition in order, and different partitions at
+//! the same time.
 //!
 //! Invariants:
-//! * A partition has one write in flight, so a record is never stored before an earlier one whose write has failed.
+//! * A partition has one write in flight, so a record is never stored before an earlier one whose
+//!   write has failed.
 //! * Nothing is sent while a broker throttles. The broker would process the write later, possibly
 //!   after the command has been killed and the next run has found the record missing.
 
@@ -26,7 +28,8 @@ const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
     first: 256 << 10,
     largest: MAX_QUEUED_BYTES as u64,
 };
-/// The response time at which a write halves the concurrency limit. The producer retries a write that takes twice as long.
+/// The response time at which a write halves the concurrency limit. The producer retries a write
+/// that takes twice as long.
 const SLOW_WRITE: Duration = Duration::from_secs(5);
 /// The longest pause that a broker can ask for.
 const MAX_THROTTLE_TIME: Duration = Duration::from_mins(10);
@@ -55,8 +58,9 @@ impl<R> Lanes<R> {
     }
 }
 
-/// Calls `write`, which returns the broker's throttle time, for each record that `feed` queues. The first error of `write` ends
-/// everything. After an error of `feed`, the records that it has queued are still written.
+/// Calls `write`, which returns the broker's throttle time, for each record that `feed` queues. The
+/// first error of `write` ends everything. After an error of `feed`, the records that it has queued
+/// are still written.
 pub(in crate::cli) async fn write_in_order<R>(
     cluster: &Cluster,
     partitions: &[i32],

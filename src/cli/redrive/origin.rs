@@ -14,7 +14,8 @@ use crate::cli::batches::Source;
 
 /// The attribute of a batch whose timestamps the broker has replaced.
 const LOG_APPEND_TIME: i16 = 0x08;
-/// The bytes that are asked of a partition to get its first batch. A larger one needs a request of its own.
+/// The bytes that are asked of a partition to get its first batch. A larger one needs a request of
+/// its own.
 const FIRST_BATCH_BYTES: u32 = 64 << 10;
 
 /// The first half of a digest of the fields that identify a record, which is enough to tell records
@@ -107,8 +108,8 @@ impl<'a> Origin<'a> {
         |error| source.describe(&error)
     }
 
-    /// Returns the offsets that these partitions have. With `will_write`, it first waits until the last writes of an interrupted
-    /// run are readable, so that they are not sent again.
+    /// Returns the offsets that these partitions have. With `will_write`, it first waits until the
+    /// last writes of an interrupted run are readable, so that they are not sent again.
     pub(in crate::cli) async fn ranges(
         &mut self,
         partitions: &[i32],
@@ -122,8 +123,8 @@ impl<'a> Origin<'a> {
         self.reader.ranges(partitions).await.map_err(describe)
     }
 
-    /// Visits the records in these ranges, with their partitions. Returns each partition's range afterwards: records below it are
-    /// deleted, and may not have been visited.
+    /// Visits the records in these ranges, with their partitions. Returns each partition's range
+    /// afterwards: records below it are deleted, and may not have been visited.
     pub(in crate::cli) async fn read(
         &mut self,
         mut ranges: Vec<PartitionRange>,
@@ -150,7 +151,8 @@ impl<'a> Origin<'a> {
         Ok(())
     }
 
-    /// Reads the outcomes of the transactions of the records at some offsets of each range's partition.
+    /// Reads the outcomes of the transactions of the records at some offsets of each range's
+    /// partition.
     pub(in crate::cli) async fn outcomes(
         &mut self,
         ranges: &[PartitionRange],
@@ -178,7 +180,8 @@ impl<'a> Origin<'a> {
         Ok(all)
     }
 
-    /// Shortens each range that has a time, so that it still has all records with that timestamp or a later one.
+    /// Shortens each range that has a time, so that it still has all records with that timestamp or
+    /// a later one.
     pub(in crate::cli) async fn shorten(
         &mut self,
         ranges: &mut [PartitionRange],
@@ -194,7 +197,8 @@ impl<'a> Origin<'a> {
         for PartitionRange { partition, offsets } in ranges {
             offsets.start = match found.get(partition) {
                 Some(&offset) if (0..offsets.end).contains(&offset) => offset,
-                // The broker searches only the first segment that had such a record, and finds nothing if that record is deleted.
+                // The broker searches only the first segment that had such a record, and finds
+                // nothing if that record is deleted.
                 Some(_) if offsets.start == 0 => offsets.end,
                 _ => offsets.start,
             };
@@ -202,7 +206,8 @@ impl<'a> Origin<'a> {
         Ok(())
     }
 
-    /// Returns the first record of each range's first batch. A partition without records has no entry.
+    /// Returns the first record of each range's first batch. A partition without records has no
+    /// entry.
     pub(in crate::cli) async fn oldest_records(
         &self,
         ranges: Vec<PartitionRange>,
@@ -239,7 +244,8 @@ impl<'a> Origin<'a> {
     }
 }
 
-/// Returns whether a record comes from an earlier topic of the same name. A record without an id belongs to the current one.
+/// Returns whether a record comes from an earlier topic of the same name. A record without an id
+/// belongs to the current one.
 pub(in crate::cli) fn is_earlier_topic(recorded_id: Uuid, current_id: Uuid) -> bool {
     recorded_id != current_id && !recorded_id.is_nil() && !current_id.is_nil()
 }

@@ -87,7 +87,8 @@ pub(in crate::cli) fn abridged(mut entries: impl Iterator<Item = String>) -> Str
     }
 }
 
-/// Reports the outcomes of a run. `arguments` are its flags other than `--apply`, each after a space.
+/// Reports the outcomes of a run. `arguments` are its flags other than `--apply`, each after a
+/// space.
 pub(in crate::cli) fn report<R: Redrivable>(
     topic: &str,
     is_applied: bool,

@@ -10,7 +10,8 @@ use crate::cli::clock::epoch_ms;
 /// The arguments shared by the commands that list and redrive records.
 #[derive(Debug, Default, Args)]
 pub(in crate::cli) struct Scope {
-    /// Select only records from this time on: a time in UTC, such as 2026-03-01T12:00:00Z, or an age, such as 24h
+    /// Select only records from this time on: a time in UTC, such as 2026-03-01T12:00:00Z, or an
+    /// age, such as 24h
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     since: Option<i64>,
     /// Select only records from before this time, which is written as for --since
@@ -34,13 +35,15 @@ impl Scope {
         }
     }
 
-    /// Returns whether a timestamp is selected. A record without one counts as older than all others.
+    /// Returns whether a timestamp is selected. A record without one counts as older than all
+    /// others.
     pub(in crate::cli) fn contains(&self, timestamp_ms: i64) -> bool {
         self.since.is_none_or(|since| since <= timestamp_ms)
             && self.until.is_none_or(|until| timestamp_ms < until)
     }
 
-    /// Returns the flags for a printed command, each after a space. Ages become times, so that it selects the same records.
+    /// Returns the flags for a printed command, each after a space. Ages become times, so that it
+    /// selects the same records.
     pub(in crate::cli) fn arguments(&self) -> String {
         let flags = [
             ("--since", self.since.map(time_text)),

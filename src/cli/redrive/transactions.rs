@@ -5,7 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use sizegate_cluster::StoredBatch;
 use sizegate_protocol::batch::{BatchHeader, is_abort_marker};
 
-/// The outcomes of some records of a partition. A record has none while its transaction is open, or if the log has deleted it.
+/// The outcomes of some records of a partition. A record has none while its transaction is open, or
+/// if the log has deleted it.
 #[derive(Default)]
 pub(in crate::cli) struct Outcomes {
     /// The offsets that no batch has covered yet.

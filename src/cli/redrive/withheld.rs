@@ -1,4 +1,5 @@
-//! Names the reasons for which a record is sent only on request, and counts the records that a command leaves out.
+//! Names the reasons for which a record is sent only on request, and counts the records that a
+//! command leaves out.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +54,8 @@ impl Withheld {
         }
     }
 
-    /// Returns whether such a record may be missing from its topic, so that the operator must decide on it.
+    /// Returns whether such a record may be missing from its topic, so that the operator must
+    /// decide on it.
     pub(in crate::cli) const fn needs_decision(self) -> bool {
         !matches!(self, Self::Repeat)
     }

@@ -31,7 +31,8 @@ impl<'a> Opener<'a> {
     /// Opens the named topics while their limits are read, which saves round trips. Errors are
     /// ignored here, because [`Opener::open`] tries again and reports them.
     pub(super) async fn open_ahead(&self) {
-        // A search by time may fetch records. Only a few readers may fetch at a time, so an idle one would block the others.
+        // A search by time may fetch records. Only a few readers may fetch at a time, so an idle
+        // one would block the others.
         if self.args.last.is_some() {
             return;
         }

@@ -1,5 +1,5 @@
-//! Measures and evaluates batches on all cores while the next ones are read. Each batch is decoded once, for both its
-//! sizes and its verdict.
+//! Measures and evaluates batches on all cores while the next ones are read. Each batch is decoded
+//! once, for both its sizes and its verdict.
 //!
 //! Invariants:
 //! * At most [`AHEAD_BYTES`], or one larger batch, is queued or being evaluated.
@@ -27,7 +27,8 @@ use super::tally::TopicTally;
 const AHEAD_BYTES: usize = 16 << 20;
 /// The size of a chunk of work, large enough to make the handover's cost negligible.
 const CHUNK_BYTES: usize = 256 << 10;
-/// With more workers, reading over one connection is the bottleneck. Each worker has its own decoders of up to 12 MiB.
+/// With more workers, reading over one connection is the bottleneck. Each worker has its own
+/// decoders of up to 12 MiB.
 const MAX_WORKERS: usize = 8;
 
 const KIB: usize = 1024;
@@ -72,7 +73,8 @@ impl Results {
 struct Chunk {
     results: Arc<Results>,
     evaluated: UnboundedSender<u64>,
-    /// The number of preceding batches, so that sampling does not depend on which worker gets the chunk.
+    /// The number of preceding batches, so that sampling does not depend on which worker gets the
+    /// chunk.
     first_index: u64,
     batches: Vec<StoredBatch>,
     /// The read-ahead capacity, released once the batches are evaluated.
@@ -231,7 +233,8 @@ impl Worker {
             .trial
             .judge(topic, partition, &batch.bytes, measured)
             .await;
-        // The stored ticket is within the limits, but the original value that its producer sent may not be.
+        // The stored ticket is within the limits, but the original value that its producer sent may
+        // not be.
         if let Some(bytes) = tally.last_offloaded_bytes
             && tried.over.is_empty()
             && let policy = self.policy.for_topic(topic)
@@ -255,7 +258,8 @@ impl Worker {
     }
 }
 
-/// Returns a batch's largest size at the gate of its violation, which names only the first record above the limit.
+/// Returns a batch's largest size at the gate of its violation, which names only the first record
+/// above the limit.
 fn largest_size(
     violation: &Violation,
     header: &BatchHeader,

@@ -8,7 +8,8 @@ use sizegate_proxy::Shared;
 
 use crate::cli::suggest::{first_unmatched, pattern_hint};
 
-/// Returns whether the arguments ask for a survey, because one of them is a glob or a regular expression.
+/// Returns whether the arguments ask for a survey, because one of them is a glob or a regular
+/// expression.
 pub(super) fn is_survey(patterns: &[TopicPattern]) -> bool {
     !patterns.iter().all(TopicPattern::is_exact)
 }
@@ -44,7 +45,8 @@ pub(super) async fn topics(
     Ok(Vec::from_iter(all))
 }
 
-/// Returns Kafka's own topics. They are not scanned, but a rule for a pattern must not limit them either.
+/// Returns Kafka's own topics. They are not scanned, but a rule for a pattern must not limit them
+/// either.
 pub(super) fn kafkas_own(shared: &Shared) -> Vec<String> {
     let names = shared
         .cluster

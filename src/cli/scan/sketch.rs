@@ -1,10 +1,13 @@
-//! Estimates size quantiles in bounded memory, with a relative error of at most 1/64. The maximum is exact.
+//! Estimates size quantiles in bounded memory, with a relative error of at most 1/64. The maximum
+//! is exact.
 //!
-//! `hdrhistogram` would report different quantiles: it offers 16 or 128 buckets per doubling, but not 64.
+//! `hdrhistogram` would report different quantiles: it offers 16 or 128 buckets per doubling, but
+//! not 64.
 
 use sizegate_protocol::vocabulary::{SIZE_BOUNDS_BYTES, size_bucket};
 
-/// The base-2 logarithm of the number of buckets per doubling. A bucket's bound is at most 1/64 above any size in it.
+/// The base-2 logarithm of the number of buckets per doubling. A bucket's bound is at most 1/64
+/// above any size in it.
 const STEPS_BITS: u32 = 6;
 const STEPS: u64 = 1 << STEPS_BITS;
 
@@ -19,7 +22,8 @@ pub(super) struct Sketch {
     bounded: [u64; SIZE_BOUNDS_BYTES.len()],
 }
 
-/// Returns the bucket of a size. Each size below 128 has its own bucket; above that, each doubling has 64.
+/// Returns the bucket of a size. Each size below 128 has its own bucket; above that, each doubling
+/// has 64.
 fn bucket_index(bytes: u64) -> usize {
     let bits = u64::BITS.saturating_sub(bytes.leading_zeros());
     let shift = bits.saturating_sub(STEPS_BITS.saturating_add(1));
@@ -43,7 +47,8 @@ fn bound(bucket_index: u64) -> u64 {
 
 impl Sketch {
     pub(super) fn add(&mut self, bytes: u64) {
-        // Cap the number of buckets: length fields bound batches and records, but not decoded sizes.
+        // Cap the number of buckets: length fields bound batches and records, but not decoded
+        // sizes.
         let at = bucket_index(bytes.min(1 << 40));
         if at >= self.counts.len() {
             self.counts.resize(at.saturating_add(1), 0);

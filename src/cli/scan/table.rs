@@ -9,7 +9,8 @@ use sizegate_protocol::vocabulary::LimitSource;
 
 use super::tally::{Example, FindingKind, Occurrences, ScanFinding, TopicTally};
 
-/// Formats one row per topic, largest record first, and then the details of the topics that are over a limit.
+/// Formats one row per topic, largest record first, and then the details of the topics that are
+/// over a limit.
 pub(super) fn survey(tallies: &[(String, TopicTally)], without_records: &str) -> String {
     let mut tallies = Vec::from_iter(tallies);
     tallies.sort_by_key(|(_, tally)| Reverse(tally.largest_record().map(Size::bytes)));

@@ -1,5 +1,5 @@
-//! Accumulates the results of scanning one topic: sizes by gate, and the verdicts on its batches. Memory is bounded,
-//! because only sketches and a few examples of each finding are kept.
+//! Accumulates the results of scanning one topic: sizes by gate, and the verdicts on its batches.
+//! Memory is bounded, because only sketches and a few examples of each finding are kept.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -35,7 +35,8 @@ fn measured() -> impl Iterator<Item = Gate> {
 pub(super) struct ScanFinding {
     pub(super) kind: FindingKind,
     pub(super) gate: Gate,
-    /// The limit's source with its rule or family member. `None` for near-limit and offload findings.
+    /// The limit's source with its rule or family member. `None` for near-limit and offload
+    /// findings.
     pub(super) source: Option<(LimitSource, Option<String>)>,
 }
 
@@ -106,7 +107,8 @@ pub(super) struct TopicTally {
     pub(super) found: BTreeMap<ScanFinding, Occurrences>,
     /// The sampling interval: the records of one batch in this many are measured.
     pub(super) sample: u64,
-    /// An upper bound on the uncompressed size of the batches that `sample` skipped; infinite if one was compressed.
+    /// An upper bound on the uncompressed size of the batches that `sample` skipped; infinite if
+    /// one was compressed.
     skipped_max_bytes: f64,
     /// The size of the largest offloaded value, if a batch has tickets.
     offloaded_max_bytes: Option<u64>,
@@ -124,7 +126,8 @@ impl TopicTally {
         }
     }
 
-    /// Records the sizes of the `nth` data batch. Returns its largest sizes if it was sampled and fully decoded.
+    /// Records the sizes of the `nth` data batch. Returns its largest sizes if it was sampled and
+    /// fully decoded.
     pub(super) fn measure(
         &mut self,
         header: &BatchHeader,
@@ -236,7 +239,8 @@ impl TopicTally {
         }
     }
 
-    /// Records the verdict on a batch. `largest` returns the batch's largest size at the gate of a violation.
+    /// Records the verdict on a batch. `largest` returns the batch's largest size at the gate of a
+    /// violation.
     pub(super) fn record_verdict(
         &mut self,
         evaluation: &DryRunResult,
@@ -449,7 +453,8 @@ impl Occurrences {
         };
     }
 
-    /// Merges two sets of occurrences. Each holds its earliest examples, so the earliest overall are among them.
+    /// Merges two sets of occurrences. Each holds its earliest examples, so the earliest overall
+    /// are among them.
     fn merge(&mut self, other: Self, max_examples: usize) {
         self.batches.increase_by(other.batches);
         self.limit_bytes = self.limit_bytes.or(other.limit_bytes);

@@ -1,4 +1,5 @@
-//! Finds the tickets in stored batches. A ticket states the size of the value that its producer sent.
+//! Finds the tickets in stored batches. A ticket states the size of the value that its producer
+//! sent.
 
 use bytes::Bytes;
 use sizegate_protocol::codec::Decoders;

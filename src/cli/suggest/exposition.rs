@@ -1,7 +1,8 @@
-//! Parses size histograms in Prometheus' text format, from a running proxy's `/metrics` or from a saved copy.
+//! Parses size histograms in Prometheus' text format, from a running proxy's `/metrics` or from a
+//! saved copy.
 //!
-//! Invariant: unknown metrics are ignored; series that differ only in other labels (replicas: `instance`, `pod`) are
-//! combined, in the buckets that all of them have.
+//! Invariant: unknown metrics are ignored; series that differ only in other labels (replicas:
+//! `instance`, `pod`) are combined, in the buckets that all of them have.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -27,7 +28,8 @@ pub(crate) struct MeasuredTopic {
     pub excluded: Excluded,
 }
 
-/// The traffic that is in no histogram because it exceeded a limit, and the limits that the configuration sets (or zero).
+/// The traffic that is in no histogram because it exceeded a limit, and the limits that the
+/// configuration sets (or zero).
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Excluded {
     pub refused_batches: f64,
@@ -44,7 +46,8 @@ impl Excluded {
     }
 }
 
-/// Upper bounds in bytes on sizes that passed but are in no histogram: zero if there are none, infinite if unknown.
+/// Upper bounds in bytes on sizes that passed but are in no histogram: zero if there are none,
+/// infinite if unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Unmeasured {
     /// The bound on the wire sizes of batches.
@@ -57,7 +60,8 @@ pub(crate) struct Unmeasured {
     pub is_offloaded: bool,
 }
 
-/// The counters of one topic that reveal unmeasured records where the text has no `unmeasured_max_bytes`.
+/// The counters of one topic that reveal unmeasured records where the text has no
+/// `unmeasured_max_bytes`.
 #[derive(Default)]
 struct Traffic {
     records: f64,
@@ -155,7 +159,8 @@ pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, Malfor
                 *bound = bound.max(sample.value);
                 continue;
             }
-            // Aggregation may have removed the second label of these two counters, so they are optional.
+            // Aggregation may have removed the second label of these two counters, so they are
+            // optional.
             Some("sizegate_produce_batches_total") => {
                 let offloaded = sample(line, "verdict")
                     .filter(|sample| sample.label == "offloaded" && sample.value > 0.0);
@@ -183,7 +188,8 @@ pub(super) fn read(text: &str) -> Result<BTreeMap<String, MeasuredTopic>, Malfor
             None => histogram.count += bucket.count,
         }
     }
-    // A bucket that only some series have counts only their sizes, while the total counts those of all.
+    // A bucket that only some series have counts only their sizes, while the total counts those of
+    // all.
     for ((topic, name), seen) in samples {
         let series = seen.values().max();
         let buckets = &mut topics.entry(topic).or_default().histogram(name).at_most;
@@ -290,7 +296,8 @@ impl MeasuredTopic {
         }
     }
 
-    /// Bounds the unmeasured records by the largest batch, for metrics that state no bound themselves.
+    /// Bounds the unmeasured records by the largest batch, for metrics that state no bound
+    /// themselves.
     fn infer_unmeasured(&mut self, traffic: &Traffic) {
         if self.unmeasured.record > 0.0 || traffic.records <= self.record.count {
             return;

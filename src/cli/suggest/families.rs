@@ -103,7 +103,8 @@ impl Memberships {
         self.mains.keys()
     }
 
-    /// Returns whether a topic receives failed records. A dead-letter topic may serve a connector, and have no main topic.
+    /// Returns whether a topic receives failed records. A dead-letter topic may serve a connector,
+    /// and have no main topic.
     pub(super) fn is_member(&self, topic: &str) -> bool {
         self.mains.contains_key(topic)
             || is_named_like_member(topic) && !self.misnamed.contains(topic)
@@ -123,8 +124,8 @@ pub(super) struct Declared {
     is_assumed: bool,
 }
 
-/// Returns whether a member has room for the dead letters of a main topic whose records have up to `record_bytes`.
-/// Otherwise, declaring the member would lower the main topic's limit.
+/// Returns whether a member has room for the dead letters of a main topic whose records have up to
+/// `record_bytes`. Otherwise, declaring the member would lower the main topic's limit.
 pub(super) fn has_room(
     main: &str,
     member: &str,

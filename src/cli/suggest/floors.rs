@@ -22,7 +22,8 @@ pub(crate) struct CurrentLimits {
     pub action: Action,
     pub record_bytes: Option<u64>,
     pub uncompressed_bytes: Option<u64>,
-    /// Whether the topic's rule is known to list it by name. Such a rule says nothing about the limits of new topics.
+    /// Whether the topic's rule is known to list it by name. Such a rule says nothing about the
+    /// limits of new topics.
     pub is_named: bool,
 }
 
@@ -70,7 +71,8 @@ pub(super) struct Floors {
 impl Floors {
     /// Returns the floors for a pattern whose topics have these limits.
     pub(super) fn of(topics: &[CurrentLimits]) -> Self {
-        // Rules that divert or offload are ignored, because they will still precede the suggested rule.
+        // Rules that divert or offload are ignored, because they will still precede the suggested
+        // rule.
         let rejecting = topics
             .iter()
             .filter(|it| !matches!(it.action, Action::Divert | Action::Offload));

@@ -1,17 +1,19 @@
 //! Derives limits from size histograms. Performs no I/O.
 //!
-//! A histogram has exact counts only at its bucket bounds, so only bounds are suggested: for them, the number of
-//! refusals is known exactly. The bounds are powers of two, which are also easy to read.
+//! A histogram has exact counts only at its bucket bounds, so only bounds are suggested: for them,
+//! the number of refusals is known exactly. The bounds are powers of two, which are also easy to
+//! read.
 //!
-//! The histograms may hold only a sample. Invariant: no limit is below the upper bound on the sizes that they miss.
+//! The histograms may hold only a sample. Invariant: no limit is below the upper bound on the sizes
+//! that they miss.
 
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::vocabulary::{BATCHING_BYTES, DEFAULT_MAX_MESSAGE_BYTES};
 
 use super::exposition::{Histogram, MeasuredTopic};
 
-/// The lowest record limit to suggest: Java's default `batch.size`. Smaller records are batched with others, so a lower
-/// limit protects nothing.
+/// The lowest record limit to suggest: Java's default `batch.size`. Smaller records are batched
+/// with others, so a lower limit protects nothing.
 const MIN_RECORD_BYTES: u64 = 16_384;
 /// The highest limit to suggest. No request is larger (`listener.frame_bytes`).
 const MAX_LIMIT_BYTES: u64 = 64 << 20;
@@ -37,7 +39,8 @@ pub(super) enum Proposal {
         /// The number of measured sizes.
         measured: f64,
     },
-    /// No limit should be set: the topic's own batch limit is better, or no bound lies above the measured sizes.
+    /// No limit should be set: the topic's own batch limit is better, or no bound lies above the
+    /// measured sizes.
     Leave {
         /// The number of measured sizes.
         measured: f64,
@@ -191,13 +194,15 @@ fn for_each_gate(measured: &MeasuredTopic, target: &Target) -> TopicLimits {
 pub(super) struct Needs {
     pub record: u64,
     pub uncompressed: u64,
-    /// The largest sizes to allow plus the margin, before they are rounded up to `record` and `uncompressed`.
+    /// The largest sizes to allow plus the margin, before they are rounded up to `record` and
+    /// `uncompressed`.
     pub unrounded_record: u64,
     pub unrounded_uncompressed: u64,
 }
 
 impl Needs {
-    /// Returns a topic's needs, however few its sizes, or `None` if no useful limit is known to allow all of them.
+    /// Returns a topic's needs, however few its sizes, or `None` if no useful limit is known to
+    /// allow all of them.
     pub(super) fn of(measured: &MeasuredTopic, target: &Target) -> Option<Self> {
         let target = Target {
             min_measured: 1.0,
@@ -280,8 +285,8 @@ fn covering(mut found: Suggestion, histogram: &Histogram, bound: f64, target: &T
     })
 }
 
-/// Proposes a limit of at least `floor` from one histogram. If `inherits`, the topic's own limit is preferred to one at
-/// the floor.
+/// Proposes a limit of at least `floor` from one histogram. If `inherits`, the topic's own limit is
+/// preferred to one at the floor.
 fn propose_limit(histogram: &Histogram, target: &Target, floor: u64, inherits: bool) -> Proposal {
     let measured = histogram.count;
     if measured < target.min_measured.max(1.0) {
@@ -323,7 +328,8 @@ fn propose_limit(histogram: &Histogram, target: &Target, floor: u64, inherits: b
     })
 }
 
-/// Replaces the broker's default, which is a histogram bound but meaningful only for batches, with the next power of two.
+/// Replaces the broker's default, which is a histogram bound but meaningful only for batches, with
+/// the next power of two.
 fn skip_broker_default(bytes: u64) -> u64 {
     if bytes == DEFAULT_MAX_MESSAGE_BYTES {
         2 << 20
@@ -332,8 +338,8 @@ fn skip_broker_default(bytes: u64) -> u64 {
     }
 }
 
-/// Returns the lowest bound at or above `bytes` plus the margin. Only the bucket of a size is known, so the
-/// caller passes that bucket's bound.
+/// Returns the lowest bound at or above `bytes` plus the margin. Only the bucket of a size is
+/// known, so the caller passes that bucket's bound.
 fn with_margin(histogram: &Histogram, bytes: u64, margin: f64) -> u64 {
     let wanted = with_share(bytes as f64, margin);
     bound_above(histogram, wanted).unwrap_or_else(|| wanted.next_power_of_two())
@@ -517,8 +523,8 @@ mod tests {
         assert_eq!(found.bytes, 2_097_152);
     }
 
-    /// A suggested limit is high enough that no measured size exceeds 80% of it, the default `near_limit`. It is also never
-    /// below 16 KiB.
+    /// A suggested limit is high enough that no measured size exceeds 80% of it, the default
+    /// `near_limit`. It is also never below 16 KiB.
     #[test]
     fn a_suggested_limit_has_headroom_and_a_minimum() {
         for (largest, expected) in [

@@ -1,13 +1,14 @@
 //! Estimates how much of a topic's data a claim check would offload. Performs no I/O.
 //!
-//! A histogram has only bucket bounds, so large records count at their bucket's lower bound and small ones at its upper
-//! bound. The resulting share is a lower bound.
+//! A histogram has only bucket bounds, so large records count at their bucket's lower bound and
+//! small ones at its upper bound. The resulting share is a lower bound.
 
 use sizegate_config::OFFLOAD_ABOVE_BYTES;
 
 use super::exposition::Histogram;
 
-/// The minimum share worth reporting. Below it, the topic consists mostly of small records, which are not offloaded.
+/// The minimum share worth reporting. Below it, the topic consists mostly of small records, which
+/// are not offloaded.
 const MIN_SHARE: f64 = 0.25;
 
 /// The part of a topic that would be offloaded.

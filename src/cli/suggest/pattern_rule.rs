@@ -145,7 +145,8 @@ fn largest(topics: &[LimitedTopic<'_>], need: impl Fn(&Needs) -> u64) -> Option<
     })
 }
 
-/// Like [`largest`], for a limit that has a floor. The floor is the limit for a topic without traffic.
+/// Like [`largest`], for a limit that has a floor. The floor is the limit for a topic without
+/// traffic.
 fn floored(topics: &[LimitedTopic<'_>], floors: Floors, limit: fn(Floors, &Needs) -> u64) -> Entry {
     let floor_bytes = limit(floors, &Needs::default());
     let reason = if floor_bytes < limit(Floors::of(&[]), &Needs::default()) {

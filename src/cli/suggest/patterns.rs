@@ -1,8 +1,8 @@
 //! Proposes one rule for each glob or regular expression.
 //!
-//! Invariant: no such rule refuses what one of its topics has been seen to need. It takes the largest of the topics' own
-//! suggestions, because a merged histogram would let a busy topic hide the others. A topic whose needs are unknown is only
-//! observed.
+//! Invariant: no such rule refuses what one of its topics has been seen to need. It takes the
+//! largest of the topics' own suggestions, because a merged histogram would let a busy topic hide
+//! the others. A topic whose needs are unknown is only observed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -69,8 +69,8 @@ impl Exemption {
     }
 }
 
-/// Returns the entries of `rules` for these patterns and then the `families` of their topics, as YAML.
-/// A topic affects only the first rule that matches it.
+/// Returns the entries of `rules` for these patterns and then the `families` of their topics, as
+/// YAML. A topic affects only the first rule that matches it.
 pub(super) fn rules(
     patterns: &[&TopicPattern],
     surveyed: &Surveyed<'_>,

@@ -15,7 +15,8 @@ use super::offload::Gain;
 use super::{Keep, KnownCluster, SuggestArgs, TopicSuggestions};
 use crate::version;
 
-/// Writes a configuration with one rule per topic, comments on the topics that get none, and the rules for patterns.
+/// Writes a configuration with one rule per topic, comments on the topics that get none, and the
+/// rules for patterns.
 pub(super) fn yaml(
     args: &SuggestArgs,
     found: &BTreeMap<String, TopicSuggestions>,
@@ -145,7 +146,8 @@ pub(super) fn yaml(
     out + pattern_rules
 }
 
-/// Returns the `cluster` section. Unknown brokers get a placeholder, so that the output is still a valid configuration.
+/// Returns the `cluster` section. Unknown brokers get a placeholder, so that the output is still a
+/// valid configuration.
 fn cluster_section(brokers: Option<&[HostPort]>) -> String {
     let Some(brokers) = brokers else {
         return "# The broker addresses are unknown. Replace this placeholder, or override it with --bootstrap-servers.\n\
@@ -261,7 +263,8 @@ fn entry(out: &mut String, args: &SuggestArgs, key: &str, what: &str, finding: &
     }
 }
 
-/// Formats a count like [`counted`](sizegate_protocol::text::counted), but without digit grouping, as befits YAML.
+/// Formats a count like [`counted`](sizegate_protocol::text::counted), but without digit grouping,
+/// as befits YAML.
 fn counted(n: f64, what: &str) -> String {
     format!("{n} {}", pluralize(n as u64, what))
 }

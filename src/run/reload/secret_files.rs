@@ -1,12 +1,14 @@
-//! Detects rotated password, token and store option files. Their content is compared, because kubelet swaps symlinks.
+//! Detects rotated password, token and store option files. Their content is compared, because
+//! kubelet swaps symlinks.
 
 use sizegate_config::WatchedFile;
 
 /// The secret files of the configuration, as they were at the last attempt to load them.
 pub(super) struct SecretFiles {
     loaded: Vec<WatchedFile>,
-    /// The changed content seen at the last poll. A key id and its secret are two files, and a file may be half
-    /// written, so a change counts only after staying the same for one polling interval.
+    /// The changed content seen at the last poll. A key id and its secret are two files, and a file
+    /// may be half written, so a change counts only after staying the same for one polling
+    /// interval.
     changing: Option<Vec<WatchedFile>>,
 }
 
@@ -18,8 +20,8 @@ impl SecretFiles {
         }
     }
 
-    /// Returns whether the files have changed and are stable. Each change is reported once, even if it cannot be
-    /// loaded.
+    /// Returns whether the files have changed and are stable. Each change is reported once, even if
+    /// it cannot be loaded.
     pub(super) async fn have_changed(&mut self) -> bool {
         let files = self.loaded.clone();
         let read =

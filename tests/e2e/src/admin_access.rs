@@ -1,5 +1,5 @@
-//! Tests two properties of the admin server: its memory use stays bounded however its clients behave, and topics with refusals
-//! get their own metric labels.
+//! Tests two properties of the admin server: its memory use stays bounded however its clients
+//! behave, and topics with refusals get their own metric labels.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -35,9 +35,11 @@ pub fn read_reply(mut stream: TcpStream) -> Reply {
 
 #[test]
 fn memory_stays_bounded_with_many_fast_slow_and_vanishing_readers() {
-    // The number is small enough that a debug build on a busy machine serves 16 responses within the server's timeout of 30 s.
+    // The number is small enough that a debug build on a busy machine serves 16 responses within
+    // the server's timeout of 30 s.
     const TOPICS: usize = 3_000;
-    // This allows for sixteen unread responses of 1.1 MB, one response being built, and allocator overhead.
+    // This allows for sixteen unread responses of 1.1 MB, one response being built, and allocator
+    // overhead.
     const MAX_GROWTH_BYTES: u64 = 48 << 20;
     let names: Vec<String> = (0..TOPICS)
         .map(|n| format!("orders-of-department-{n:05}"))

@@ -9,9 +9,11 @@ fn without_spaces(text: &str) -> String {
     text.split_whitespace().collect()
 }
 
-/// Returns the expression that counts a counter's events in a window, including the first value of each new series.
+/// Returns the expression that counts a counter's events in a window, including the first value of
+/// each new series.
 fn count_of(counter: &str, labels: &str, window: &str) -> String {
-    // The inner selector only has to find the same series, so it need not exclude the scratch topics.
+    // The inner selector only has to find the same series, so it need not exclude the scratch
+    // topics.
     let others = labels.replace(r#"topic!~"sizegate-probe-.*""#, "");
     let others = others.replace(",}", "}").replace("{}", "");
     without_spaces(&format!(

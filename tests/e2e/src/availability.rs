@@ -1,4 +1,5 @@
-//! Tests that sizegate keeps serving during faults, and that `/readyz` reports whether it can serve.
+//! Tests that sizegate keeps serving during faults, and that `/readyz` reports whether it can
+//! serve.
 
 mod blocked_io;
 pub mod brokers;

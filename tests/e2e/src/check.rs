@@ -1,4 +1,5 @@
-//! Tests that `sizegate check` reviews a policy without secrets or a cluster, and that its output fits a terminal.
+//! Tests that `sizegate check` reviews a policy without secrets or a cluster, and that its output
+//! fits a terminal.
 
 use sizegate_test_support::command::sizegate;
 
@@ -144,7 +145,8 @@ fn the_number_of_consumers_is_printed_for_every_limit_and_estimated_for_the_kern
         let count: u64 = stated(&format!("limit: {limit}")).unwrap().parse().unwrap();
         assert!(count >= 900, "{limit}: {count}");
     }
-    // The estimate must be below 200, because that many consumers would exceed this memory limit if they stopped reading.
+    // The estimate must be below 200, because that many consumers would exceed this memory limit if
+    // they stopped reading.
     let estimate = stated("limit: 768MiB, socket_buffer: system").unwrap();
     let count: u64 = estimate.strip_prefix("about ").unwrap().parse().unwrap();
     assert!((50..200).contains(&count), "{count}");

@@ -10,7 +10,8 @@ use sizegate_test_support::fixtures::cli::{err, out};
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::programs::repo;
 
-/// Creates the checkouts `a`, `b` and `ci`, and defines `stub NAME SCRIPT`, which puts a program first on the `PATH`.
+/// Creates the checkouts `a`, `b` and `ci`, and defines `stub NAME SCRIPT`, which puts a program
+/// first on the `PATH`.
 const PRELUDE: &str = r#"
 for checkout in a b ci; do mkdir $checkout; (cd "$0" && cp -r --parents .ci scripts Makefile Cargo.toml "$OLDPWD/$checkout"); done
 mkdir bin

@@ -1,5 +1,5 @@
-//! Tests that forged tickets and corrupted Fetch responses cause no panic and no unbounded memory use, and that an invalid
-//! ticket is never redeemed.
+//! Tests that forged tickets and corrupted Fetch responses cause no panic and no unbounded memory
+//! use, and that an invalid ticket is never redeemed.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -58,8 +58,8 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     let records = batch([issued.record(&sound)]).build();
     assert!(values(&ask(records)) == [&issued.value[..]]);
 
-    // These tickets have invalid signatures. One names another topic's object, and the other names a missing object. Both are
-    // delivered unredeemed, with an error header.
+    // These tickets have invalid signatures. One names another topic's object, and the other names
+    // a missing object. Both are delivered unredeemed, with an error header.
     let unsigned = |ticket: &Ticket, key_id: &str| {
         let mut record = issued.record(ticket);
         record.headers[0].1 = Some(format!("1;{key_id};AAAAAAAAAAAAAAAAAAAAAA").into());
@@ -89,8 +89,8 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     let sent = batch([Record::value("text").header("x-claim-check", "1")]).build();
     assert_eq!(ask(sent.clone()), sent);
 
-    // These tickets are signed but state the wrong size, so they must go to the fallback topic. That topic does not exist, so
-    // the partition waits and the response has no records.
+    // These tickets are signed but state the wrong size, so they must go to the fallback topic.
+    // That topic does not exist, so the partition waits and the response has no records.
     let huge = |size, object_bytes: Option<u64>| Ticket {
         size,
         object_bytes,
@@ -109,8 +109,9 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     .iter()
     .map(|ticket| issued.record(ticket))
     .collect();
-    // Three more tickets also block the partition. Two name an existing object, but have an unknown signing key or a wrong
-    // signature. The third is correctly signed, but names another topic's object.
+    // Three more tickets also block the partition. Two name an existing object, but have an unknown
+    // signing key or a wrong signature. The third is correctly signed, but names another topic's
+    // object.
     lies.extend([unsigned(&sound, "k9"), unsigned(&sound, "k1")]);
     lies.push(issued.record(&elsewhere));
     for (at, lie) in lies.into_iter().enumerate() {
@@ -122,8 +123,8 @@ fn a_forged_or_inconsistent_ticket_is_never_redeemed_and_memory_stays_bounded() 
     let both = batch([Record::value("small"), issued.record(&huge(1 << 40, None))]).build();
     assert_eq!(values(&ask(both)), ["small"]);
 
-    // The proxy still redeems a valid ticket. The ticket needs a new offset, because the record at offset 0 is still waiting to
-    // be written to the fallback topic.
+    // The proxy still redeems a valid ticket. The ticket needs a new offset, because the record at
+    // offset 0 is still waiting to be written to the fallback topic.
     let later = batch([issued.record(&sound)]).base_offset(1).build();
     assert!(values(&ask(later)) == [&issued.value[..]]);
     assert_no_panic_and_bounded_memory(&mut sizegate);
@@ -167,7 +168,8 @@ fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
             0 => changed[at] ^= 1 << (chunk[3] % 8),
             1 => changed[at] = chunk[3],
             2 => changed[at..].fill(0xff),
-            // Truncate the frame and correct its length prefix, so that only the inner lengths are wrong.
+            // Truncate the frame and correct its length prefix, so that only the inner lengths are
+            // wrong.
             _ => {
                 changed.truncate(at);
                 let length = (changed.len() - 4) as u32;
@@ -188,8 +190,8 @@ fn a_corrupted_fetch_response_causes_no_panic_and_memory_stays_bounded() {
     assert_no_panic_and_bounded_memory(&mut sizegate);
 }
 
-/// Before the proxy writes to the fallback topic, it asks the cluster whether the record's topic is compacted. That lookup may
-/// finish after the Fetch response has been sent.
+/// Before the proxy writes to the fallback topic, it asks the cluster whether the record's topic is
+/// compacted. That lookup may finish after the Fetch response has been sent.
 #[test]
 fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
     let issued = TicketFixture::new();
@@ -205,8 +207,8 @@ fn the_fallback_write_is_attempted_even_after_the_fetch_response_was_sent() {
     let sizegate = sizegate(&broker.bootstrap(), &issued.folder);
     let held = broker.hold_control_plane();
     let counted = |name| (sizegate.metrics().sum(name, &[]) > 0.0).then_some(());
-    // Read the counter before fetching. This ensures that the last fetch starts after the proxy has found the value to be
-    // corrupt.
+    // Read the counter before fetching. This ensures that the last fetch starts after the proxy has
+    // found the value to be corrupt.
     eventually(HANG_TIMEOUT, "the corruption is detected", || {
         let was_found = counted("claim_redeem_failures_total");
         assert_eq!(fetch(&sizegate.bootstrap()).unwrap(), batches[0]);

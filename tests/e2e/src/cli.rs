@@ -218,8 +218,8 @@ fn invalid_flag_combinations_and_sizes_are_rejected_with_an_explanation() {
             &["explain", "orders", brokers, "--compressed-bytes=100"],
             &format!("sizegate: --compressed-bytes {lacking}"),
         ),
-        // Each error names the flag that has the invalid size. Flags accept the same units as the configuration file, such as
-        // `GB`.
+        // Each error names the flag that has the invalid size. Flags accept the same units as the
+        // configuration file, such as `GB`.
         (
             &["explain", "orders", brokers, "--value-bytes=3GB"],
             "sizegate: --value-bytes exceeds 2147483647, the maximum size of a record\n",

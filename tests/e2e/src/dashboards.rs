@@ -55,7 +55,8 @@ fn the_dashboards_stay_within_84_panels_and_start_with_lost_and_diverted_records
     assert_eq!(titles[..2], ["Other records lost", "Records diverted"]);
 }
 
-/// By default, Grafana scales the bars from the smallest value to the largest, and leaves a single bar unnamed.
+/// By default, Grafana scales the bars from the smallest value to the largest, and leaves a single
+/// bar unnamed.
 #[test]
 fn every_bar_gauge_starts_at_zero_and_names_its_bars_and_a_share_ends_at_one() {
     let gauges = Vec::from_iter(panels().filter(|panel| panel["type"] == "bargauge"));

@@ -1,5 +1,5 @@
-//! Tests systemd notifications, the Dockerfile and the files in `deploy/`. The checks that need Helm or container tools are
-//! in `scripts/release/check-deploy.sh`.
+//! Tests systemd notifications, the Dockerfile and the files in `deploy/`. The checks that need
+//! Helm or container tools are in `scripts/release/check-deploy.sh`.
 
 mod dockerfile;
 mod gc_unit;

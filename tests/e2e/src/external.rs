@@ -1,4 +1,5 @@
-//! Tests that need a JVM, a browser or another toolchain, grouped by subject. `make test-fast` skips this module.
+//! Tests that need a JVM, a browser or another toolchain, grouped by subject. `make test-fast`
+//! skips this module.
 
 mod advice;
 mod claim;

@@ -133,8 +133,8 @@ pub fn families(main: &str, alignment: &str) -> String {
     )
 }
 
-/// A refusal advises raising the dead-letter topic's limit first, and then the main topic's. The second change must succeed
-/// even if the broker is slow to report the first.
+/// A refusal advises raising the dead-letter topic's limit first, and then the main topic's. The
+/// second change must succeed even if the broker is slow to report the first.
 #[test]
 fn the_config_gate_waits_and_rereads_when_a_broker_reports_a_change_late() {
     let readings = Arc::new(Mutex::new(None::<Vec<Instant>>));
@@ -199,8 +199,8 @@ fn unverifiable_topics_are_refused_and_the_others_are_forwarded_unchanged() {
         ],
     );
     assert!(broker.received_with_key(ApiKey::CreateTopics).is_empty());
-    // This request sets every restricted config, so the proxy needs no inherited value. It must be forwarded byte for byte in
-    // every protocol version.
+    // This request sets every restricted config, so the proxy needs no inherited value. It must be
+    // forwarded byte for byte in every protocol version.
     let given: Configs<'_> = &[
         (MAX, Some("70000")),
         ("segment.bytes", Some("20000000")),

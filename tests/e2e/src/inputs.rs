@@ -1,4 +1,5 @@
-//! Tests that sizegate loads configuration, key and certificate files in the various formats that editors and tools produce.
+//! Tests that sizegate loads configuration, key and certificate files in the various formats that
+//! editors and tools produce.
 
 pub mod configs;
 pub mod keys;
@@ -89,7 +90,8 @@ impl Folder {
     }
 }
 
-/// Extracts the commands that a message recommends. A passage in backticks counts as a command if it writes a file.
+/// Extracts the commands that a message recommends. A passage in backticks counts as a command if
+/// it writes a file.
 #[track_caller]
 pub fn advised_commands(message: &str) -> Vec<&str> {
     let quoted = message.split('`').skip(1).step_by(2);

@@ -1,8 +1,8 @@
 //! End-to-end tests that run the `sizegate` binary, with scripted or real brokers and real clients.
 //!
-//! This package does not depend on the binary or on the proxy, policy and cluster crates, so changing them does not recompile
-//! the tests. The first test that needs the binary builds it. That build is skipped if a script has already built the binary,
-//! or if `SIZEGATE_BIN` names one.
+//! This package does not depend on the binary or on the proxy, policy and cluster crates, so
+//! changing them does not recompile the tests. The first test that needs the binary builds it. That
+//! build is skipped if a script has already built the binary, or if `SIZEGATE_BIN` names one.
 
 #![allow(
     clippy::unwrap_used,

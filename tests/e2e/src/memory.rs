@@ -1,4 +1,5 @@
-//! Tests that peak memory use stays within twice the budget, even with decompression bombs and malformed requests.
+//! Tests that peak memory use stays within twice the budget, even with decompression bombs and
+//! malformed requests.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -24,7 +25,8 @@ fn part(broker: &Broker, batch: Vec<u8>) -> Part {
     Part::new(&broker.topic("orders"), batch.into())
 }
 
-/// Waits until the proxy has released all held memory, and asserts that its peak RSS was at most twice `budget`.
+/// Waits until the proxy has released all held memory, and asserts that its peak RSS was at most
+/// twice `budget`.
 fn assert_took_twice_at_most(sizegate: &mut Sizegate, budget: u64) {
     eventually(HANG_TIMEOUT, "all memory is released", || {
         (sizegate.metrics().sum("held_bytes", &[]) == 0.0).then_some(())
@@ -64,8 +66,8 @@ fn sixty_four_concurrent_decompression_bombs_use_at_most_twice_the_budget() {
         let words = "[gate=uncompressed at_least_bytes=";
         assert!(text.contains(words), "{codec}: {text}");
     };
-    // The first round mixes the codecs. The second round sends 64 copies of the bomb with the largest wire size, which together
-    // exceed twice the budget.
+    // The first round mixes the codecs. The second round sends 64 copies of the bomb with the
+    // largest wire size, which together exceed twice the budget.
     let largest = bombs.iter().max_by_key(|(_, bomb)| bomb.len()).unwrap();
     assert!(64 * largest.1.len() as u64 > 2 * BUDGET);
     for round in 0..2 {
@@ -167,8 +169,9 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
     eventually(HANG_TIMEOUT, "all requests are forwarded", || {
         (broker.received_with_key(ApiKey::Produce).len() == SESSIONS).then_some(())
     });
-    // The proxy keeps state for forwarded topics until the broker responds, and charges it to the budget. It keeps state for
-    // only some of the 8,000 topics, so the total stays below half the budget.
+    // The proxy keeps state for forwarded topics until the broker responds, and charges it to the
+    // budget. It keeps state for only some of the 8,000 topics, so the total stays below half the
+    // budget.
     let remembered = held(&sizegate);
     let range = SESSIONS as f64 * 256.0 * 400.0..BUDGET as f64 / 2.0;
     assert!(range.contains(&remembered), "{remembered} bytes held");
@@ -188,8 +191,9 @@ fn state_for_thousands_of_unknown_topics_is_charged_to_the_memory_budget() {
     assert_took_twice_at_most(&mut sizegate, BUDGET);
 }
 
-/// The allocator takes small frames from its heap, and large frames from `mmap`. A large frame therefore cannot reuse the
-/// heap's freed pages. If the heap kept those pages, resident memory would reach twice the size of the pool.
+/// The allocator takes small frames from its heap, and large frames from `mmap`. A large frame
+/// therefore cannot reuse the heap's freed pages. If the heap kept those pages, resident memory
+/// would reach twice the size of the pool.
 #[test]
 fn a_large_request_after_a_full_pool_of_small_ones_stays_within_the_limit() {
     let broker = Broker::healthy(&topics());
@@ -222,7 +226,8 @@ fn a_large_request_after_a_full_pool_of_small_ones_stays_within_the_limit() {
         }
         connections.append(&mut senders);
     }
-    // The process may grow by only 96 MiB, because the binary's own pages and the sockets need the rest of the 128 MiB limit.
+    // The process may grow by only 96 MiB, because the binary's own pages and the sockets need the
+    // rest of the 128 MiB limit.
     let grown_mib = (sizegate.process().peak_rss_bytes() - idle_bytes) >> 20;
     println!("the process grew by {grown_mib} MiB");
     assert!(grown_mib < 96, "{grown_mib} MiB");

@@ -1,4 +1,5 @@
-//! Tests loop detection for a proxy that points at itself, either in its configuration or through another proxy.
+//! Tests loop detection for a proxy that points at itself, either in its configuration or through
+//! another proxy.
 
 use std::collections::HashSet;
 use std::net::TcpStream;
@@ -132,12 +133,14 @@ fn two_proxies_that_point_at_each_other_detect_and_report_the_loop() {
         });
         closed.sum()
     };
-    // Wait until several connections have looped back, to check that they share one log line despite their different client
-    // ids. Stop early if both proxies have detected the loop: they then forward nothing, so no more connections loop back.
+    // Wait until several connections have looped back, to check that they share one log line
+    // despite their different client ids. Stop early if both proxies have detected the loop: they
+    // then forward nothing, so no more connections loop back.
     eventually(HANG_TIMEOUT, "several connections loop back", || {
         (proxies.iter().all(looped) || closed() >= 5.0).then_some(())
     });
-    // The proxy counts and then logs a connection only after both of its sides have closed, so wait for the log line.
+    // The proxy counts and then logs a connection only after both of its sides have closed, so wait
+    // for the log line.
     let lines = eventually(HANG_TIMEOUT, "the looped connection is logged", || {
         let lines = proxies.iter().map(|sizegate| {
             let log = sizegate.log();
@@ -177,8 +180,9 @@ fn a_client_with_the_source_port_of_a_broker_connection_is_not_mistaken_for_a_lo
         .collect();
     let upstreams: HashSet<u16> = broker.peers().iter().map(|peer| peer.port()).collect();
     assert!(upstreams.len() > 200);
-    // Connect to many loopback addresses until a client gets the same source port as a broker connection. The kernel starts at
-    // a different source port for each destination, so about one attempt in a hundred succeeds.
+    // Connect to many loopback addresses until a client gets the same source port as a broker
+    // connection. The kernel starts at a different source port for each destination, so about one
+    // attempt in a hundred succeeds.
     let addresses = (0..64).flat_map(|a| (2..255).map(move |b| format!("127.0.{a}.{b}:{bind}")));
     let is_hit = |client: &TcpStream| upstreams.contains(&client.local_addr().unwrap().port());
     let stream = addresses

@@ -1,4 +1,5 @@
-//! Tests that a client receives all of a fragmented response, even if shutdown begins between two fragments.
+//! Tests that a client receives all of a fragmented response, even if shutdown begins between two
+//! fragments.
 
 use sizegate_test_support::fixtures::pieces::{
     SplittingBroker, Waiting, assert_all_receive_expected, request,
@@ -28,8 +29,8 @@ fn sigterm_during_a_partly_received_response_still_delivers_every_byte() {
     in_pieces.wait_for_first_pieces(clients.len());
     sizegate.process().signal("TERM");
     sizegate.log_line(&["shutting down"]);
-    // Idle sessions close as soon as draining begins. Wait for them to close, so that the broker sends the second fragments
-    // during the drain.
+    // Idle sessions close as soon as draining begins. Wait for them to close, so that the broker
+    // sends the second fragments during the drain.
     for mut connection in idle {
         assert!(connection.is_closed_within(HANG_TIMEOUT));
     }

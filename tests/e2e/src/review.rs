@@ -1,4 +1,5 @@
-//! Tests what a platform team sees of a policy without a cluster: `check --against`, shared rules and the reference's CI script.
+//! Tests what a platform team sees of a policy without a cluster: `check --against`, shared rules
+//! and the reference's CI script.
 
 mod generated;
 
@@ -187,7 +188,8 @@ fn less_room_for_dead_letters_is_stricter_for_a_name_like_a_members() {
             "x-dlt",
             [12_000, 10_000],
         ),
-        // The main topics accept more, but their limit no longer bounds the size of their dead letters.
+        // The main topics accept more, but their limit no longer bounds the size of their dead
+        // letters.
         (
             with_rule("reject"),
             with_rule("observe"),

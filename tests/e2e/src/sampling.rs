@@ -16,7 +16,8 @@ use crate::suggest::{check, sizegate, stdout};
 
 const ORDERS: (&str, &str) = ("topic", "orders");
 const ALWAYS: &str = "inspection: {decode: always}";
-/// The broker answers these partitions with `INVALID_RECORD (87)`, with `NOT_LEADER_OR_FOLLOWER (6)`, and in two pieces.
+/// The broker answers these partitions with `INVALID_RECORD (87)`, with
+/// `NOT_LEADER_OR_FOLLOWER (6)`, and in two pieces.
 const INVALID: i32 = 1;
 const MOVED: i32 = 2;
 const IN_PIECES: i32 = 3;
@@ -74,7 +75,8 @@ impl Rig {
         }
     }
 
-    /// Sends a request except for its last byte, on a new connection. Returns a function that completes the request.
+    /// Sends a request except for its last byte, on a new connection. Returns a function that
+    /// completes the request.
     fn upload(&self, topic: &str, records: &Bytes) -> impl FnOnce() + use<> {
         let request = produce_request(None, -1, &[self.part(topic, 0, records)]);
         let mut bytes = frame(&request, 9, 1, None);
@@ -171,7 +173,8 @@ fn a_batch_that_is_buffered_for_a_sample_has_its_token_and_no_other_upload_share
     while !is_streaming() {
         assert!(others.len() < 150, "every upload is buffered");
         others.push(rig.upload("other", &large));
-        // An upload fits into the sockets' buffers, so sending it does not show that the proxy has read it.
+        // An upload fits into the sockets' buffers, so sending it does not show that the proxy has
+        // read it.
         eventually(HANG_TIMEOUT, "the upload is buffered or streamed", || {
             (is_streaming() || rig.holds((1 + others.len()) * large.len())).then_some(())
         });
@@ -240,7 +243,8 @@ fn an_acknowledged_declared_length_raises_the_largest_sizes_and_no_histogram() {
 #[test]
 fn a_false_length_raises_no_size_without_an_acknowledgement() {
     let record = Record::value(make::text(1, 9_000_000)).encode(0);
-    // The first payload ends inside its record. The second also declares more snappy data than it has.
+    // The first payload ends inside its record. The second also declares more snappy data than it
+    // has.
     let payloads = [
         (Codec::Zstd, compress(Codec::Zstd, &record[..3_000_000])),
         (

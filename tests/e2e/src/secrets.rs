@@ -16,8 +16,8 @@ use crate::inputs::Folder;
 const SERVERS: &str = "bootstrap_servers: ['127.0.0.1:1']";
 pub const KEYS: &str = "keys: [{id: k1, secret: ssssssssssssssssssssssssssssssss}]";
 
-/// The secrets of a test: a password, and a private key with its certificate. `pieces` holds the fragments of the password and
-/// the key that must not appear in any output.
+/// The secrets of a test: a password, and a private key with its certificate. `pieces` holds the
+/// fragments of the password and the key that must not appear in any output.
 pub struct Secrets {
     random: Random,
     pub folder: Folder,
@@ -55,8 +55,8 @@ impl Secrets {
         }
     }
 
-    /// Returns variants of `secret`: the original, and one for each kind of corruption that copying, quoting or re-encoding can
-    /// cause.
+    /// Returns variants of `secret`: the original, and one for each kind of corruption that
+    /// copying, quoting or re-encoding can cause.
     pub fn damaged(&mut self, secret: &str) -> Vec<Vec<u8>> {
         let mut all: Vec<Vec<u8>> = [
             secret.to_owned(),
@@ -90,8 +90,8 @@ impl Secrets {
         all
     }
 
-    /// Asserts that `check` prints no secret. If the configuration is rejected, asserts the same for `run`. Returns whether the
-    /// configuration is rejected.
+    /// Asserts that `check` prints no secret. If the configuration is rejected, asserts the same
+    /// for `run`. Returns whether the configuration is rejected.
     fn check(&self, yaml: &[u8], env: &[(&str, &str)]) -> bool {
         let case = format!("{} {env:?}", String::from_utf8_lossy(yaml));
         let checked = self
@@ -109,8 +109,9 @@ impl Secrets {
     }
 }
 
-/// Returns a configuration template for each kind of secret, with `SLOT` in place of the secret's setting. Each template comes
-/// with two setting names: one for an inline secret, and one for the path of a secret file.
+/// Returns a configuration template for each kind of secret, with `SLOT` in place of the secret's
+/// setting. Each template comes with two setting names: one for an inline secret, and one for the
+/// path of a secret file.
 fn secret_inputs() -> Vec<(String, &'static str, &'static str)> {
     let sasl =
         format!("cluster: {{{SERVERS}, admin: {{sasl: {{mechanism: PLAIN, username: u, SLOT}}}}}}");
@@ -177,7 +178,8 @@ fn malformed_passwords_and_tokens_are_never_printed() {
             for yaml in [
                 filled(&template, file_key, b"secret"),
                 filled(&template, key, &damaged),
-                // The secret comes from a variable, and is sometimes assigned by mistake to the key that expects a path.
+                // The secret comes from a variable, and is sometimes assigned by mistake to the key
+                // that expects a path.
                 filled(
                     &template,
                     secrets.random.choose(&[key, file_key]),
@@ -215,8 +217,8 @@ fn malformed_private_keys_are_never_printed() {
         let variable = String::from_utf8_lossy(&damaged).replace('\0', "");
         for yaml in [
             config(["server.crt", "secret", "ca.pem"]).into_bytes(),
-            // The next three cases are user mistakes. The key file is given as a certificate file, the key itself is given as a
-            // path, and the key is given as the whole configuration.
+            // The next three cases are user mistakes. The key file is given as a certificate file,
+            // the key itself is given as a path, and the key is given as the whole configuration.
             config(["secret", "server.key", "secret"]).into_bytes(),
             config(["server.crt", "'${SECRET}'", "ca.pem"]).into_bytes(),
             damaged.clone(),

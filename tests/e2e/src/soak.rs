@@ -1,5 +1,5 @@
-//! Provides the soak test's clients, and the oracle that checks their results. `external::operations::soak` runs the test and
-//! describes the format of the clients' log files.
+//! Provides the soak test's clients, and the oracle that checks their results.
+//! `external::operations::soak` runs the test and describes the format of the clients' log files.
 
 pub mod clients;
 pub mod oracle;
@@ -12,8 +12,8 @@ pub const LEARNED: &str = "learned";
 pub const DIVERTING: &str = "diverting";
 /// The topic whose rule diverts oversized records, and leaves placeholders.
 pub const REPLACING: &str = "replacing";
-/// The value of a placeholder. It has the same format as other values, so consumers parse it as record 0 of a producer named
-/// `placeholder`.
+/// The value of a placeholder. It has the same format as other values, so consumers parse it as
+/// record 0 of a producer named `placeholder`.
 pub const PLACEHOLDER: &str = "placeholder 0 ";
 /// The side topic of [`DIVERTING`] and [`REPLACING`].
 pub const SIDE: &str = "diverting.oversized";

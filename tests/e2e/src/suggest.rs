@@ -37,7 +37,8 @@ pub fn check(yaml: &str) -> Value {
     found
 }
 
-/// Renders one histogram of a topic in the Prometheus format. Each bucket is an upper bound and a cumulative count.
+/// Renders one histogram of a topic in the Prometheus format. Each bucket is an upper bound and a
+/// cumulative count.
 fn histogram(name: &str, topic: &str, buckets: &[(u64, u64)]) -> String {
     let mut text = String::new();
     for (bound, count) in buckets {

@@ -1,4 +1,5 @@
-//! Tests the scripts that make the tests independent of the caller's limits, container and environment.
+//! Tests the scripts that make the tests independent of the caller's limits, container and
+//! environment.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Fixed, Response, Server, proxy, state, state_of, view};
 
-/// An explain request is slow if there are ten thousand rules. It must not block the admin server's thread, because that
-/// thread also accepts client connections.
+/// An explain request is slow if there are ten thousand rules. It must not block the admin server's
+/// thread, because that thread also accepts client connections.
 #[tokio::test]
 async fn a_slow_explain_request_does_not_block_other_requests() {
     let (resume, wait) = std::sync::mpsc::channel();
@@ -64,7 +64,8 @@ async fn request_headers_larger_than_16_kib_are_rejected() {
         }
         io::Result::Ok(())
     };
-    // The server closes the connection long before it has read a megabyte, so the write fails or the response is 431.
+    // The server closes the connection long before it has read a megabyte, so the write fails or
+    // the response is 431.
     let written = tokio::time::timeout(HANG_TIMEOUT, endless)
         .await
         .expect("the server did not close the connection");
@@ -146,7 +147,8 @@ async fn peers_that_do_not_read_their_responses_delay_no_health_check() {
     for path in ["/livez", "/readyz"] {
         assert_eq!(server.get(path).await.status, 200, "{path}");
     }
-    // A request other than a health check waits for a permit, and gets one when a stalled peer disconnects.
+    // A request other than a health check waits for a permit, and gets one when a stalled peer
+    // disconnects.
     let mut waiting = Box::pin(server.get("/api/v1/clients"));
     tokio::select! {
         response = &mut waiting => panic!("a seventeenth response started: {response:?}"),
@@ -213,7 +215,8 @@ async fn shutdown_completes_in_flight_requests_and_refuses_new_connections() {
         .await
         .expect("the server shuts down")
         .unwrap();
-    // Poll, because a child process that another test is spawning holds a copy of every socket until it calls exec.
+    // Poll, because a child process that another test is spawning holds a copy of every socket
+    // until it calls exec.
     let error = sizegate_test_support::eventually(HANG_TIMEOUT, "connections are refused", || {
         std::net::TcpStream::connect(address).err()
     });

@@ -74,7 +74,8 @@ async fn metrics_support_openmetrics_and_the_histograms_parameter() {
     );
 }
 
-/// Sends a request on a new connection, and returns the response's lowercased head and its raw body.
+/// Sends a request on a new connection, and returns the response's lowercased head and its raw
+/// body.
 async fn bytes_of(server: &Server, request: &str) -> (String, Vec<u8>) {
     let mut stream = server.connect().await;
     stream.write_all(request.as_bytes()).await.unwrap();

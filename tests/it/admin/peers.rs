@@ -36,8 +36,8 @@ fn http_response(body: &str) -> Vec<u8> {
     format!("HTTP/1.0 200 OK\r\n{who}\r\n\r\n{body}").into_bytes()
 }
 
-/// Peers are untrusted. A peer may be silent, or may send an invalid or oversized response. A peer's address may also point
-/// to this process itself.
+/// Peers are untrusted. A peer may be silent, or may send an invalid or oversized response. A
+/// peer's address may also point to this process itself.
 #[tokio::test]
 async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
     // The kernel accepts connections into this listener's backlog, but nothing ever responds.
@@ -126,7 +126,8 @@ async fn failing_peers_are_reported_and_data_from_the_others_is_returned() {
     assert!(groups.iter().all(|group| group["topic"].is_string()));
     assert_eq!(groups.len(), 1);
 
-    // A peer that timed out is skipped for a while, so the next request does not connect to it again.
+    // A peer that timed out is skipped for a while, so the next request does not connect to it
+    // again.
     let body = server.json("/api/v1/clients?peers=1").await;
     let replicas = body["replicas"].as_array().unwrap();
     let again = replicas

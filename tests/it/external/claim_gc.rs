@@ -1,5 +1,6 @@
-//! Tests that `sizegate claim gc` moves unreferenced objects to the trash and deletes them later, in every kind of store. The
-//! command must keep or restore referenced objects, even while producers are running.
+//! Tests that `sizegate claim gc` moves unreferenced objects to the trash and deletes them later,
+//! in every kind of store. The command must keep or restore referenced objects, even while
+//! producers are running.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;
@@ -52,8 +53,9 @@ impl Setup {
         }
     }
 
-    /// Returns the claim check configuration. `gc` may collect an object once its age exceeds `retention / 2 + grace`. Every
-    /// topic outlives such a retention, so its values go to the reference store.
+    /// Returns the claim check configuration. `gc` may collect an object once its age exceeds
+    /// `retention / 2 + grace`. Every topic outlives such a retention, so its values go to the
+    /// reference store.
     fn claims(&self) -> String {
         let store = self.s3.as_ref().map_or_else(|| self.store.yaml(), S3::yaml);
         format!(
@@ -145,7 +147,8 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
             table.out.contains("Use --apply to make these changes"),
             "{table:?}"
         );
-        // The first run moves two objects to the trash. The second changes nothing, because they are too recent to delete.
+        // The first run moves two objects to the trash. The second changes nothing, because they
+        // are too recent to delete.
         let done = setup.gc(&["--apply"], 0);
         assert_eq!(numbers(&done, NUMBERS), [3, 1, 2, 0, 0]);
         let trash = |key: &String| key.starts_with(&format!("{prefix}trash/dt="));
@@ -163,7 +166,8 @@ fn gc_moves_unreferenced_objects_to_the_trash_and_deletes_them_later() {
         );
         let back: Vec<String> = setup.store.keys();
         assert!(keys.iter().all(|key| back.contains(key)), "{back:?}");
-        // The two objects may reach the minimum age at different times, so add up the results of several runs.
+        // The two objects may reach the minimum age at different times, so add up the results of
+        // several runs.
         let mut moved = 0;
         let mut gone = 0;
         eventually(HANG_TIMEOUT, "both objects are in the trash again", || {
@@ -215,8 +219,8 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     assert!(produce(&mut connection, &topic, random(100_000, 8)));
     let other = setup.kafka.topic("others", 1, &[]);
     let key = setup.store.keys().remove(0);
-    // Write the object of `other` last, because the test waits only for that one to be old enough. The object of `gone` is
-    // then old enough too.
+    // Write the object of `other` last, because the test waits only for that one to be old enough.
+    // The object of `gone` is then old enough too.
     for name in ["gone", &other.name] {
         setup
             .store
@@ -231,8 +235,8 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     let left = setup.gc(&[], 0);
     assert_eq!(of(&left, &other.name, "left"), Some(1), "{left:#}");
     assert_eq!(of(&left, gone, "left"), Some(1));
-    // `gc` collects such an object only in two cases: its topic is named on the command line, or its topic does not exist
-    // and `--gone-topics` is set.
+    // `gc` collects such an object only in two cases: its topic is named on the command line, or
+    // its topic does not exist and `--gone-topics` is set.
     eventually(HANG_TIMEOUT, "the object is old enough to collect", || {
         let done = setup.gc(&[&other.name, "--apply"], 0);
         (of(&done, &other.name, "into_trash") == Some(1)).then_some(())
@@ -242,13 +246,16 @@ fn objects_of_topics_whose_tickets_were_not_read_are_left_alone() {
     assert_eq!(of(&done, &topic.name, "with_ticket"), Some(1));
 }
 
-/// The object is unreferenced when `gc` reads the topics, but gets a new ticket before `gc` acts on it.
+/// The object is unreferenced when `gc` reads the topics, but gets a new ticket before `gc` acts on
+/// it.
 #[test]
 fn gc_keeps_an_object_whose_value_is_produced_again_during_the_run() {
     for (method, retention, outcome) in [
-        // `gc` has read the topics and is about to list the objects. The new ticket reuses the object, which is still recent.
+        // `gc` has read the topics and is about to list the objects. The new ticket reuses the
+        // object, which is still recent.
         ("GET", "10m", "young"),
-        // `gc` is about to move an old object to the trash. The proxy then rewrites the object for the new ticket.
+        // `gc` is about to move an old object to the trash. The proxy then rewrites the object for
+        // the new ticket.
         ("HEAD", "2s", "written_again"),
     ] {
         let s3 = S3::start();
@@ -267,7 +274,8 @@ fn gc_keeps_an_object_whose_value_is_produced_again_during_the_run() {
         };
         send(0);
         delete_records(&setup.kafka.bootstrap(), &topic.name, 1);
-        // Wait until the object is older than `grace`, and old enough to be collected under the 2 s retention.
+        // Wait until the object is older than `grace`, and old enough to be collected under the 2 s
+        // retention.
         std::thread::sleep(Duration::from_secs(4));
         let resume = CancellationToken::new();
         s3.script(method, [Fault::Held(resume.clone())]);
@@ -319,11 +327,12 @@ fn named(kafka: &Kafka, store: &Store, topic: &Topic) -> BTreeSet<String> {
     keys
 }
 
-/// Sends each value to partition 0, where the test deletes tickets immediately. Later sends most values again to partition
-/// 1, where tickets are kept.
+/// Sends each value to partition 0, where the test deletes tickets immediately. Later sends most
+/// values again to partition 1, where tickets are kept.
 ///
-/// At the second send, the object may be in any state: recent, old, about to be moved, in the trash or deleted. No value is
-/// sent a third time, so an object that `gc` deletes by mistake stays missing.
+/// At the second send, the object may be in any state: recent, old, about to be moved, in the trash
+/// or deleted. No value is sent a third time, so an object that `gc` deletes by mistake stays
+/// missing.
 fn send_twice(
     setup: &Setup,
     proxy: &Sizegate,
@@ -390,8 +399,8 @@ fn gc_deletes_no_referenced_object_while_producers_are_running() {
                 let done = setup.gc(&["--apply", "--trash-for", "1s"], 0);
                 let all = moved.iter_mut().zip(count(&done));
                 all.for_each(|(sum, n)| *sum += n);
-                // If too few objects have been deleted in time, stop waiting anyway, so that the assertions
-                // below can report any lost objects.
+                // If too few objects have been deleted in time, stop waiting anyway, so that the
+                // assertions below can report any lost objects.
                 let is_in_vain = began.elapsed() > MAX_DELETION_WAIT;
                 (moved[2] >= 60 && (moved[4] >= 30 || is_in_vain)).then_some(())
             },

@@ -1,5 +1,5 @@
-//! Tests the control plane against a real Kafka cluster: limits and their sources, changes, lookups, per-broker defaults
-//! and outages.
+//! Tests the control plane against a real Kafka cluster: limits and their sources, changes,
+//! lookups, per-broker defaults and outages.
 
 use std::assert_matches;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::external::control_plane::Running;
 
 /// The age up to which a cached limit counts as known.
 const MAX_CACHE_AGE: Duration = Duration::from_mins(1);
-/// A refresh interval that is longer than the test, so that only an on-demand lookup can observe a change.
+/// A refresh interval that is longer than the test, so that only an on-demand lookup can observe a
+/// change.
 const NO_REFRESH: (&str, &str) = ("CLUSTER__ADMIN__REFRESH_INTERVAL", "1h");
 
 #[test]
@@ -84,7 +85,8 @@ fn a_changed_limit_is_picked_up_on_demand_and_by_the_periodic_refresh() {
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
     let refreshing = Running::start(&kafka.bootstrap(), &[]).up();
     let topic = running.find(&name);
-    // The last limit exceeds the default `segment.bytes` of 1 GiB, so the segment size becomes the effective limit.
+    // The last limit exceeds the default `segment.bytes` of 1 GiB, so the segment size becomes the
+    // effective limit.
     for (limit, in_force) in [
         (0, (0, LimitSource::Topic)),
         (1_000, (1_000, LimitSource::Topic)),

@@ -1,5 +1,5 @@
-//! Tests a three-broker cluster behind the proxy. Leader hints must point to the proxy for every request type and response
-//! size. The proxy must also skip a dead bootstrap address.
+//! Tests a three-broker cluster behind the proxy. Leader hints must point to the proxy for every
+//! request type and response size. The proxy must also skip a dead bootstrap address.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use sizegate_test_support::{
     Sizegate, Topic, admin, batch, batch_of_bytes, eventually, ports, unique,
 };
 
-/// Three brokers, the proxy and one topic. Each broker leads at least one of the topic's partitions.
+/// Three brokers, the proxy and one topic. Each broker leads at least one of the topic's
+/// partitions.
 struct Trio {
     kafka: Kafka,
     sizegate: Sizegate,
@@ -159,7 +160,8 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
     let wrong = 1;
     let node_id = trio.stranger(wrong);
     let own = trio.led_by(node_id);
-    // The cases range from a response that fits in one read to one that the proxy streams over many reads.
+    // The cases range from a response that fits in one read to one that the proxy streams over many
+    // reads.
     for (stored, batches) in [(0, 0), (300, 1), (400_000, 1), (400_000, 8)] {
         for _ in 0..batches {
             let records = batch([Record::random(stored, 1)]).build();
@@ -183,8 +185,8 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
                 direct.send(&request, version);
                 direct.receive::<FetchResponse>(version).1
             };
-            // Fetch directly from the broker before and after fetching through the proxy. Retry if the two direct responses
-            // differ, because another test has then written to the topic.
+            // Fetch directly from the broker before and after fetching through the proxy. Retry if
+            // the two direct responses differ, because another test has then written to the topic.
             let (response, original) = eventually(
                 HANG_TIMEOUT,
                 "no concurrent write changes the response",
@@ -230,7 +232,8 @@ fn fetch_leader_hints_point_to_the_proxy_at_any_response_size() {
                 response.node_endpoints.len() == original.node_endpoints.len() || batches > 0,
                 "{case}: the leader hint was dropped"
             );
-            // The connection is still usable: the next request gets its own response, `MESSAGE_TOO_LARGE (10)`.
+            // The connection is still usable: the next request gets its own response,
+            // `MESSAGE_TOO_LARGE (10)`.
             assert_eq!(
                 connection.produce(
                     8,

@@ -36,16 +36,18 @@ fn every_sasl_mechanism_authenticates_and_outlasts_the_session_lifetime() {
     let running = MECHANISMS.map(|(mechanism, user)| {
         Running::start(&kafka.sasl_bootstrap(), &sasl(mechanism, user)).up()
     });
-    // One successful attempt is enough. A control plane that does not reauthenticate would fail every attempt, whereas a
-    // busy machine fails only some.
+    // One successful attempt is enough. A control plane that does not reauthenticate would fail
+    // every attempt, whereas a busy machine fails only some.
     let is_any = (0..ATTEMPTS).any(|_| stay_up(kafka, &running, SESSION + SESSION / 3));
     assert!(is_any, "{:?}", running.map(|one| one.cluster.status()));
 }
 
-/// Returns whether all control planes stay up for `time`, and no SASL session expires on the broker during that time.
+/// Returns whether all control planes stay up for `time`, and no SASL session expires on the broker
+/// during that time.
 fn stay_up(kafka: &Kafka, running: &[Running], time: Duration) -> bool {
     let expired = || kafka.log(1).matches("expired").count();
-    // Wait for recovery first: a control plane that went down in the previous attempt would fail this one immediately.
+    // Wait for recovery first: a control plane that went down in the previous attempt would fail
+    // this one immediately.
     let are_up = || running.iter().all(|one| one.cluster.status().is_up);
     eventually(HANG_TIMEOUT, "all control planes are up", || {
         are_up().then_some(())
@@ -215,7 +217,8 @@ fn stored_batches_are_read_with_our_credentials_once_read_is_granted() {
     };
     let forbidden = |read: &Result<_, ReadError>| matches!(read, Err(ReadError::Forbidden(_)));
     assert!(forbidden(&read()), "{:?}", read());
-    // Describe and DescribeConfigs make the topic and its limits visible, but reading its records requires Read.
+    // Describe and DescribeConfigs make the topic and its limits visible, but reading its records
+    // requires Read.
     allow(kafka, "User:dave", &topic.name, DESCRIBE_CONFIGS);
     allow(kafka, "User:dave", &topic.name, DESCRIBE);
     assert!(forbidden(&read()), "{:?}", read());

@@ -1,4 +1,5 @@
-//! Tests the demo's scripts in a checkout whose path needs quoting, and on systems that lack something.
+//! Tests the demo's scripts in a checkout whose path needs quoting, and on systems that lack
+//! something.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,8 @@ use sizegate_test_support::process::new_dir;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{LATEST_KAFKA, programs};
 
-/// Copies the files that the demo needs into the folder `sizegate é copy`, next to a file named `sizegate`.
+/// Copies the files that the demo needs into the folder `sizegate é copy`, next to a file named
+/// `sizegate`.
 fn checkout() -> PathBuf {
     let parent = new_dir("paths");
     fs::write(parent.join("sizegate"), "a neighbour").unwrap();

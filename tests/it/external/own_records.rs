@@ -1,5 +1,5 @@
-//! Tests sizegate's internal producer. Even if a broker fails, each record must be stored once, in order and at its
-//! acknowledged offset. Callers must never be blocked.
+//! Tests sizegate's internal producer. Even if a broker fails, each record must be stored once, in
+//! order and at its acknowledged offset. Callers must never be blocked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ fn outcomes(
     each.collect()
 }
 
-/// Returns a partition's records by offset, decoded by `kafka-protocol` instead of sizegate's own code.
+/// Returns a partition's records by offset, decoded by `kafka-protocol` instead of sizegate's own
+/// code.
 fn stored(address: &str, topic: &str, partition: i32) -> BTreeMap<i64, Record> {
     let mut bytes = admin::fetch_stored(address, topic, partition, ALL);
     let batches = RecordBatchDecoder::decode_all(&mut bytes).unwrap();

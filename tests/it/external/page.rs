@@ -1,4 +1,5 @@
-//! Tests the status page in Chromium, with mouse and keyboard, for a real cluster. The checks are in `tests/browser`.
+//! Tests the status page in Chromium, with mouse and keyboard, for a real cluster. The checks are
+//! in `tests/browser`.
 
 mod attention;
 pub mod crowd;
@@ -48,11 +49,13 @@ fn assert_all_passed(output: &Output, at_least: usize) {
     assert!(output.lines.len() >= at_least, "{:?}", output.lines);
 }
 
-/// Kafka's value for "no timestamp". A real timestamp is unsuitable: an old one would make retention delete the batch, and
-/// the current time would make sizegate report a slowly built batch as lingering.
+/// Kafka's value for "no timestamp". A real timestamp is unsuitable: an old one would make
+/// retention delete the batch, and the current time would make sizegate report a slowly built batch
+/// as lingering.
 const NO_TIME: i64 = -1;
 
-/// Opens a connection with this client id, and sends the software name and version in an ApiVersions request.
+/// Opens a connection with this client id, and sends the software name and version in an
+/// ApiVersions request.
 fn connect(sizegate: &Sizegate, id: &str, software: &str, version: &str) -> Connection {
     let mut connection = Connection::open(sizegate.node(1).as_str());
     connection.client_id = Some(id.into());
@@ -74,7 +77,8 @@ fn send(connection: &mut Connection, topic: &str, values: &[usize]) -> Vec<i16> 
     values.iter().map(|bytes| code(*bytes)).collect()
 }
 
-/// Returns `count` value sizes between 200 bytes and 170 KB, capped at `max_bytes`. They are the same in every run.
+/// Returns `count` value sizes between 200 bytes and 170 KB, capped at `max_bytes`. They are the
+/// same in every run.
 fn typical_sizes(count: usize, max_bytes: usize) -> Vec<usize> {
     let size = |n: usize| 200 * (1 + n * 7919 % 50) * (1 + n * 104_729 % 17);
     (0..count).map(|n| size(n).min(max_bytes)).collect()
@@ -118,7 +122,8 @@ impl<'a> Shop<'a> {
         }
     }
 
-    /// Produces accepted, observed and refused batches for the page to show, and returns the open client connections.
+    /// Produces accepted, observed and refused batches for the page to show, and returns the open
+    /// client connections.
     fn trade(&self) -> Vec<Connection> {
         let mut checkout = connect(
             &self.sizegate,
@@ -144,14 +149,16 @@ impl<'a> Shop<'a> {
         assert_eq!(observed, [0, 0, 0, 0]);
         let refused = send(&mut library, EVENTS, &[64_000, 70_000, 66_000, 181_000]);
         assert_eq!(refused, [0, 10, 10, 10]);
-        // The page shows at most five refusal groups, so leave room for the group that the claim check traffic adds.
+        // The page shows at most five refusal groups, so leave room for the group that the claim
+        // check traffic adds.
         assert_eq!(send(&mut invoicing, EVENTS, &[80_000]), [10]);
         assert_eq!(send(&mut checkout, "orders", &[2_400_000]), [10]);
         vec![checkout, invoicing, library]
     }
 
-    /// Runs a real producer whose large records wait needlessly for `linger.ms`, and repeats the run until the proxy detects
-    /// this. One run may not be enough, because a busy machine can delay the small records as much as the large ones.
+    /// Runs a real producer whose large records wait needlessly for `linger.ms`, and repeats the
+    /// run until the proxy detects this. One run may not be enough, because a busy machine can
+    /// delay the small records as much as the large ones.
     fn linger(&self) {
         eventually(HANG_TIMEOUT, "a lingering record is detected", || {
             Program::java("TimedLoad", LATEST_KAFKA)
@@ -168,7 +175,8 @@ impl<'a> Shop<'a> {
         });
     }
 
-    /// Simulates a stuck consumer by repeatedly fetching a batch that is larger than the fetch size.
+    /// Simulates a stuck consumer by repeatedly fetching a batch that is larger than the fetch
+    /// size.
     fn get_stuck(&self) {
         let mut checkout = connect(
             &self.sizegate,
@@ -187,7 +195,8 @@ impl<'a> Shop<'a> {
         }
     }
 
-    /// Generates claim check traffic until the API reports both a missing object and a held record, which blocks its consumer.
+    /// Generates claim check traffic until the API reports both a missing object and a held record,
+    /// which blocks its consumer.
     fn lend(&self) {
         let mut rounds = 0..;
         eventually(
@@ -206,8 +215,8 @@ impl<'a> Shop<'a> {
         );
     }
 
-    /// Asserts that the API reports the number of violations of the record gate, and the largest accepted
-    /// record, key and value sizes.
+    /// Asserts that the API reports the number of violations of the record gate, and the largest
+    /// accepted record, key and value sizes.
     fn assert_nearness_is_known(&self) {
         let view = self
             .sizegate
@@ -244,7 +253,8 @@ impl<'a> Shop<'a> {
 
 #[test]
 fn the_page_supports_the_on_call_workflow_in_a_real_browser() {
-    // The cluster cannot be shared, because the topics have fixed, realistic names and the page lists every topic.
+    // The cluster cannot be shared, because the topics have fixed, realistic names and the page
+    // lists every topic.
     let kafka = Kafka::start("4.3.0", KafkaOptions::default());
     let mut shop = Shop::open(&kafka);
     let _connected = shop.trade();
@@ -273,8 +283,8 @@ fn the_page_supports_the_on_call_workflow_in_a_real_browser() {
     assert_eq!(shop.kafka.latest_offset("orders", 0), 122);
 }
 
-/// A consumer that repeatedly fetches a held record, because the hold would expire after a minute without a fetch. Dropping
-/// the consumer stops it.
+/// A consumer that repeatedly fetches a held record, because the hold would expire after a minute
+/// without a fetch. Dropping the consumer stops it.
 struct Waiting {
     is_over: Arc<AtomicBool>,
     asking: Option<JoinHandle<()>>,

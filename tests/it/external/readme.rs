@@ -61,8 +61,8 @@ fn started_as_shown(kafka: &Kafka, first_port: u16) -> (Supervised, std::net::So
 /// Runs a line of the guide, and returns its stdout and stderr.
 fn what_it_prints(line: &str) -> String {
     let output = shell(line).output().unwrap();
-    // Only the command that creates the topic may succeed. A producer that exits with 0 has not waited for the refusal, so
-    // it would print the error only by chance.
+    // Only the command that creates the topic may succeed. A producer that exits with 0 has not
+    // waited for the refusal, so it would print the error only by chance.
     assert_eq!(
         output.status.success(),
         line.contains("--create"),
@@ -113,7 +113,8 @@ fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings
         let refusals = refusals["refusals"]
             .as_array()
             .unwrap_or_else(|| panic!("{refusals}"));
-        // The console producer resends after 1.5 s without a response, so on a busy machine its record can be refused twice.
+        // The console producer resends after 1.5 s without a response, so on a busy machine its
+        // record can be refused twice.
         let by_console = refusals
             .iter()
             .filter(|one| one["client_id"] == "console-producer");
@@ -231,7 +232,8 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
             "--sync",
             &send(&sizegate.bootstrap(), "").replace(SCRAM_256_USER.0, "checkout"),
         );
-        // Shorten the timeout, because a producer that the broker rejects waits for a minute by default.
+        // Shorten the timeout, because a producer that the broker rejects waits for a minute by
+        // default.
         let flags = if requires_certificate {
             "--max-block-ms 10000"
         } else {

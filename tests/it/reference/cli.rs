@@ -83,8 +83,8 @@ fn arguments(command: &Command) -> Vec<[String; 2]> {
     arguments.into_iter().map(argument).collect()
 }
 
-/// Returns the flags that have the same description in several commands. If a flag has more than one such description, only
-/// the most frequent is kept.
+/// Returns the flags that have the same description in several commands. If a flag has more than
+/// one such description, only the most frequent is kept.
 fn shared_flags(commands: &[&Command]) -> Vec<[String; 2]> {
     let rows = Vec::from_iter(commands.iter().flat_map(|command| arguments(command)));
     let count = |row: &[String; 2]| rows.iter().filter(|other| *other == row).count();

@@ -32,7 +32,8 @@ fn values(key: &Key) -> String {
     }
 }
 
-/// Removes the example sizes and durations from a description, because the page's introduction already gives them.
+/// Removes the example sizes and durations from a description, because the page's introduction
+/// already gives them.
 fn without_unit_examples(allowed: &str) -> String {
     let unit_examples = allowed
         .rsplit_once(" (`")

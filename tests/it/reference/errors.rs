@@ -1,4 +1,5 @@
-//! Checks that the handwritten `docs/reference/errors.md` lists every name that the product reports.
+//! Checks that the handwritten `docs/reference/errors.md` lists every name that the product
+//! reports.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use sizegate_protocol::vocabulary::{Field, FindingRule, Note};
 
 use super::generated::read;
 
-/// Returns the names in the first column of the tables below a heading. Every other cell must have text.
+/// Returns the names in the first column of the tables below a heading. Every other cell must have
+/// text.
 fn documented(heading: &str) -> BTreeSet<String> {
     let page = read("docs/reference/errors.md");
     let (_, section) = page.split_once(&format!("\n## {heading}\n")).unwrap();

@@ -1,7 +1,7 @@
 //! Collects the facts about each configuration key, for the reference page and the schemas.
 //!
-//! Descriptions are the comments in `config/sizegate.yaml`. Defaults and reload behaviour are observed by loading
-//! configurations.
+//! Descriptions are the comments in `config/sizegate.yaml`. Defaults and reload behaviour are
+//! observed by loading configurations.
 
 use std::fs;
 use std::sync::LazyLock;
@@ -18,18 +18,20 @@ pub struct Key {
     pub takes: AcceptedValue,
     pub is_list: bool,
     pub description: String,
-    /// The path of the key that provides the description, if this key repeats a key of another section.
+    /// The path of the key that provides the description, if this key repeats a key of another
+    /// section.
     pub same_as: Option<String>,
     pub default: Option<Value>,
-    /// Whether a reload applies a change to this key without a restart. A section is live only if all of its keys are.
+    /// Whether a reload applies a change to this key without a restart. A section is live only if
+    /// all of its keys are.
     pub is_live: bool,
     /// Whether the comment of the key, or of an enclosing section, contains `[live]`.
     has_live_mark: bool,
 }
 
 impl Key {
-    /// Returns the keywords that this key accepts, such as `none`. They are the words in backticks in its list of values,
-    /// excluding examples such as `64KiB`.
+    /// Returns the keywords that this key accepts, such as `none`. They are the words in backticks
+    /// in its list of values, excluding examples such as `64KiB`.
     pub fn keywords(&self) -> Vec<&str> {
         let (AcceptedValue::Text(allowed) | AcceptedValue::SectionOr(allowed)) = &self.takes else {
             return Vec::new();
@@ -46,15 +48,16 @@ pub static KEYS: LazyLock<Vec<Key>> = LazyLock::new(collect);
 
 const LIVE_MARK: &str = "[live]";
 
-/// The sections that repeat the keys of another section, as (copy, original). Only the original has descriptions.
+/// The sections that repeat the keys of another section, as (copy, original). Only the original has
+/// descriptions.
 const REPEATED_SECTIONS: [(&str, &str); 3] = [
     ("rules[].limits.", "limits."),
     ("rules[].offload.redeem.except.", "rules[].clients."),
     ("rules[].offload.redeem.clients.", "rules[].clients."),
 ];
 
-/// A configuration that sets only the required keys. It includes every section that has default values, so
-/// that they can be observed.
+/// A configuration that sets only the required keys. It includes every section that has default
+/// values, so that they can be observed.
 const REQUIRED_ONLY: &str = "
 cluster:
   bootstrap_servers: [a:9092]
@@ -67,8 +70,8 @@ families: {members: [{main: a, retry: [b], dead_letter: [c]}]}
 claim_check: {store: 's3://a/a', keys: [{id: a, secret_file: DIR/a}]}
 ";
 
-/// A base configuration with an OAuth client and a reference store. Some of their keys can be reloaded only if the client or
-/// the store stays the same.
+/// A base configuration with an OAuth client and a reference store. Some of their keys can be
+/// reloaded only if the client or the store stays the same.
 const WITH_TOKEN: &str = "
 cluster:
   bootstrap_servers: [a:9092]
@@ -90,8 +93,9 @@ const TOKEN_CHANGES: [(&str, &str); 3] = [
     ),
 ];
 
-/// Configurations that differ from [`REQUIRED_ONLY`]. Together with [`TOKEN_CHANGES`], they change every key. The first one
-/// keeps the same SASL user and store, because a reload would otherwise not apply the new password and store options.
+/// Configurations that differ from [`REQUIRED_ONLY`]. Together with [`TOKEN_CHANGES`], they change
+/// every key. The first one keeps the same SASL user and store, because a reload would otherwise
+/// not apply the new password and store options.
 const CHANGED: [&str; 4] = [
     "
 cluster:
@@ -145,7 +149,8 @@ claim_check: {store: 's3://b/b', reference_store: 's3://r/r', keys: [{id: a, sec
     "cluster: {bootstrap_servers: [a:9092], admin: {sasl: {mechanism: OAUTHBEARER, aws_msk_iam: {region: a}}}}",
 ];
 
-/// Loads a configuration in which `DIR` stands for a directory with two secrets, a certificate and a key.
+/// Loads a configuration in which `DIR` stands for a directory with two secrets, a certificate and
+/// a key.
 pub fn load(text: &str) -> Result<Config, String> {
     let dir = tempfile::tempdir().unwrap();
     let pem = |label| format!("-----BEGIN {label}-----\nMAA=\n-----END {label}-----\n");
@@ -165,7 +170,8 @@ pub fn load(text: &str) -> Result<Config, String> {
         .map_err(|errors| errors.to_string())
 }
 
-/// Returns `config/sizegate.yaml` with its optional keys uncommented. A commented-out key starts with `#` and no following space.
+/// Returns `config/sizegate.yaml` with its optional keys uncommented. A commented-out key starts
+/// with `#` and no following space.
 pub fn annotated_file() -> String {
     let enable = |line: &str| match line.split_once('#') {
         Some((indent, key)) if indent.trim().is_empty() && !key.starts_with(' ') => {
@@ -252,12 +258,14 @@ impl Defaults {
 
     /// Returns a key's default: its effective value if the configuration does not set it.
     fn of(&self, path: &str) -> Option<Value> {
-        // Look in all three rules, because a rule has the `offload` or `divert` section only if it uses that action.
+        // Look in all three rules, because a rule has the `offload` or `divert` section only if it
+        // uses that action.
         (0..3).find_map(|entry| {
             let pointer = format!("/{}", path.replace("[]", &format!(".{entry}")));
             let pointer = pointer.replace('.', "/");
             let is_written = |pointer: &str| self.written.pointer(pointer).is_some();
-            // Check `KEY_file` too, because the effective configuration shows a secret from `KEY_file` under `KEY`.
+            // Check `KEY_file` too, because the effective configuration shows a secret from
+            // `KEY_file` under `KEY`.
             if is_written(&pointer) || is_written(&format!("{pointer}_file")) {
                 return None;
             }

@@ -1,6 +1,7 @@
 //! Formats plain text as Markdown.
 
-/// Joins the lines of `text`, and escapes the characters outside backticks that Markdown would interpret.
+/// Joins the lines of `text`, and escapes the characters outside backticks that Markdown would
+/// interpret.
 pub fn inline(text: &str) -> String {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let escape = |(index, part): (usize, &str)| match index % 2 {

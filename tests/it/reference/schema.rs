@@ -1,7 +1,9 @@
-//! Generates `config/sizegate.schema.json` and the `config` part of the chart's `values.schema.json`.
+//! Generates `config/sizegate.schema.json` and the `config` part of the chart's
+//! `values.schema.json`.
 //!
-//! Invariant: the schemas accept everything that sizegate accepts. sizegate reads every scalar as text, so the schemas must
-//! allow whichever JSON type a YAML parser would give the value. They must also allow a `${VARIABLE}` in place of any value.
+//! Invariant: the schemas accept everything that sizegate accepts. sizegate reads every scalar as
+//! text, so the schemas must allow whichever JSON type a YAML parser would give the value. They
+//! must also allow a `${VARIABLE}` in place of any value.
 
 use serde_json::{Value, json};
 use sizegate_config::AcceptedValue;
@@ -28,8 +30,9 @@ const SCALAR: [&str; 3] = ["string", "number", "boolean"];
 enum Target {
     /// A configuration file in an editor.
     File,
-    /// The chart's `config` value, in which Helm has already resolved merge keys. This schema is lenient, because a schema
-    /// error blocks an upgrade: only sizegate checks the syntax of sizes, durations, booleans and list entries.
+    /// The chart's `config` value, in which Helm has already resolved merge keys. This schema is
+    /// lenient, because a schema error blocks an upgrade: only sizegate checks the syntax of sizes,
+    /// durations, booleans and list entries.
     Chart,
 }
 
@@ -91,7 +94,8 @@ impl Target {
         schema
     }
 
-    /// Builds the schema of a scalar. `allowed` is the text that describes the values that the key accepts.
+    /// Builds the schema of a scalar. `allowed` is the text that describes the values that the key
+    /// accepts.
     fn scalar(self, key: &Key, allowed: &str) -> Value {
         let mut words = key.keywords();
         let prose: String = allowed.split('`').step_by(2).collect();
@@ -122,8 +126,8 @@ impl Target {
     }
 }
 
-/// Returns a regular expression that matches `value`, ignoring surrounding whitespace. It also matches any text that
-/// contains a `${VARIABLE}`.
+/// Returns a regular expression that matches `value`, ignoring surrounding whitespace. It also
+/// matches any text that contains a `${VARIABLE}`.
 fn pattern(value: &str) -> String {
     format!(r"^\s*({value})\s*$|{VARIABLE}")
 }

@@ -1,4 +1,5 @@
-//! Runs the generated schemas through a JSON Schema validator, and compares their verdicts with sizegate's own.
+//! Runs the generated schemas through a JSON Schema validator, and compares their verdicts with
+//! sizegate's own.
 
 use std::fs;
 

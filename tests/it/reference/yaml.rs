@@ -7,9 +7,11 @@ use serde_json::{Map, Value};
 
 /// A parsed YAML document.
 pub struct Document {
-    /// The content. Aliases are expanded, but merge keys (`<<`) are not, because some editors do not expand them either.
+    /// The content. Aliases are expanded, but merge keys (`<<`) are not, because some editors do
+    /// not expand them either.
     pub value: Value,
-    /// The one-based line number of each key, by its dotted path. In a path, `[]` stands for a list entry.
+    /// The one-based line number of each key, by its dotted path. In a path, `[]` stands for a list
+    /// entry.
     pub lines: HashMap<String, usize>,
 }
 

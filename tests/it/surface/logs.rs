@@ -1,7 +1,9 @@
-//! Checks the fields of log lines. They are read from the source code, because many lines appear only after rare failures.
+//! Checks the fields of log lines. They are read from the source code, because many lines appear
+//! only after rare failures.
 //!
-//! A snapshot entry lists the target and the field names of one logging call. It omits the message and the source file, so
-//! both may change. An entry counts as present as long as at least one call has all of its fields.
+//! A snapshot entry lists the target and the field names of one logging call. It omits the message
+//! and the source file, so both may change. An entry counts as present as long as at least one call
+//! has all of its fields.
 
 use std::fs;
 use std::path::Path;
@@ -27,8 +29,8 @@ const MACROS: [(&str, usize); 5] = [
     ("at_level_of", 1),
 ];
 
-/// Splits the tokens of a macro call into its arguments. `tokens` starts after the opening parenthesis, and
-/// parsing stops at the closing one.
+/// Splits the tokens of a macro call into its arguments. `tokens` starts after the opening
+/// parenthesis, and parsing stops at the closing one.
 fn arguments<'a>(tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
     let mut arguments = vec![Vec::new()];
     let mut depth = 0;
@@ -48,7 +50,8 @@ fn arguments<'a>(tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
     arguments
 }
 
-/// Returns the target or field that an argument sets. Returns `None` for the log message, after which there are no more fields.
+/// Returns the target or field that an argument sets. Returns `None` for the log message, after
+/// which there are no more fields.
 fn field(argument: &[&str]) -> Option<String> {
     match argument {
         ["target", ":", target] => Some(format!("target={}", target.trim_matches('"'))),

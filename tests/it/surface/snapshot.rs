@@ -9,8 +9,8 @@ use sizegate_test_support::programs::repo;
 /// The sorted lines of a snapshot, one for each public name.
 pub type Entries = BTreeSet<String>;
 
-/// A function that compares a current entry (the first argument) with a recorded one. It returns true if the current entry
-/// still provides everything in the recorded one.
+/// A function that compares a current entry (the first argument) with a recorded one. It returns
+/// true if the current entry still provides everything in the recorded one.
 pub type Covers = fn(&str, &str) -> bool;
 
 const HEADER: &str = "# The public surface. Add entries with `make update-surface`. A removal needs its upgrade step in the changelog.";
@@ -25,7 +25,8 @@ pub fn check_all(snapshots: &[(&str, &Entries)]) {
     check_with(snapshots, |current, recorded| current == recorded);
 }
 
-/// Checks snapshots like [`check_all`], but compares entries with `covers`, so that an entry may be extended.
+/// Checks snapshots like [`check_all`], but compares entries with `covers`, so that an entry may be
+/// extended.
 pub fn check_with(snapshots: &[(&str, &Entries)], covers: Covers) {
     let is_update = std::env::var_os("SIZEGATE_UPDATE_SURFACE").is_some();
     let failures = snapshots.iter().filter_map(|(name, current)| {

@@ -1,4 +1,5 @@
-//! Grants and revokes permissions on a real broker, and parses the permissions that the manual lists.
+//! Grants and revokes permissions on a real broker, and parses the permissions that the manual
+//! lists.
 
 use std::sync::LazyLock;
 
@@ -48,7 +49,8 @@ pub struct Acl {
 }
 
 impl KafkaOptions {
-    /// Enables ACL enforcement. These users and all clients of the plaintext listener are super users, so they are exempt.
+    /// Enables ACL enforcement. These users and all clients of the plaintext listener are super
+    /// users, so they are exempt.
     pub fn with_acls_except_for(self, users: &[&str]) -> Self {
         let users = users.iter().map(|user| format!(";User:{user}"));
         self.property(
@@ -100,7 +102,8 @@ impl Acl {
         create(&kafka.bootstrap(), &self.creation());
     }
 
-    /// Deletes the ACL from a single-broker cluster, and waits until the broker no longer applies it.
+    /// Deletes the ACL from a single-broker cluster, and waits until the broker no longer applies
+    /// it.
     pub fn delete(&self, kafka: &Kafka) {
         delete(&kafka.bootstrap(), &self.creation());
     }
@@ -124,7 +127,8 @@ impl Acl {
     }
 }
 
-/// Creates an ACL, and waits until the broker at `address` applies it. The response to CreateAcls may arrive earlier.
+/// Creates an ACL, and waits until the broker at `address` applies it. The response to CreateAcls
+/// may arrive earlier.
 pub fn create(address: &str, acl: &AclCreation) {
     let request = CreateAclsRequest::default().with_creations(vec![acl.clone()]);
     let response = Connection::open(address).ask(&request, 3);

@@ -1,6 +1,8 @@
-//! Sends admin and read requests: manages topics and their configuration, and reads offsets and stored batches.
+//! Sends admin and read requests: manages topics and their configuration, and reads offsets and
+//! stored batches.
 //!
-//! A broker acknowledges a change before it applies it. These functions return only once the addressed broker has applied theirs.
+//! A broker acknowledges a change before it applies it. These functions return only once the
+//! addressed broker has applied theirs.
 
 use bytes::Bytes;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
@@ -56,8 +58,9 @@ pub fn metadata(connection: &mut Connection, topics: &[&str]) -> MetadataRespons
     )
 }
 
-/// Creates a topic, and waits until every broker lists it and every partition's leader accepts requests. The wait is needed
-/// because, right after CreateTopics, a broker may not know the topic yet or may return `NOT_LEADER_OR_FOLLOWER (6)`.
+/// Creates a topic, and waits until every broker lists it and every partition's leader accepts
+/// requests. The wait is needed because, right after CreateTopics, a broker may not know the topic
+/// yet or may return `NOT_LEADER_OR_FOLLOWER (6)`.
 pub fn create_topic(
     address: &str,
     name: &str,
@@ -164,7 +167,8 @@ fn end_offset(address: &str, topic: &str, partition: i32, replica_id: BrokerId) 
             let request = ListOffsetsRequest::default()
                 .with_replica_id(replica_id)
                 .with_topics(vec![entry]);
-            // Retry if the connection fails, because Metadata may name a leader that was just killed.
+            // Retry if the connection fails, because Metadata may name a leader that was just
+            // killed.
             let response = Connection::try_open(leader.as_str()).ok()?.ask(&request, 7);
             let part = &response.topics[0].partitions[0];
             (part.error_code == 0).then_some(part.offset)
@@ -213,7 +217,8 @@ pub fn topic_config(address: &str, topic: &str, key: &str) -> (String, bool) {
     (value, config.config_source == DYNAMIC_TOPIC_CONFIG)
 }
 
-/// Sets or unsets keys of a broker's dynamic configuration. An empty `id` selects the cluster-wide default.
+/// Sets or unsets keys of a broker's dynamic configuration. An empty `id` selects the cluster-wide
+/// default.
 pub fn alter_broker_config(address: &str, id: &str, changes: &[(&str, Option<&str>)]) {
     alter_config(address, BROKER, id, changes);
 }
@@ -246,7 +251,8 @@ pub fn create_partitions(address: &str, topic: &str, count: i32) {
     wait_for_changes(address);
 }
 
-/// Adds partitions like [`create_partitions`] without waiting, for a test of the time before the brokers know them.
+/// Adds partitions like [`create_partitions`] without waiting, for a test of the time before the
+/// brokers know them.
 pub fn request_partitions(address: &str, topic: &str, count: i32) {
     let entry = CreatePartitionsTopic::default()
         .with_name(TopicName(text(topic)))
@@ -405,10 +411,12 @@ pub fn set_quota(address: &str, client_id: &str, key: &str, bytes_per_second: f6
     wait_for_changes(address);
 }
 
-/// Waits until each broker in a bootstrap list has applied every change that the controller has acknowledged.
+/// Waits until each broker in a bootstrap list has applied every change that the controller has
+/// acknowledged.
 ///
-/// A broker applies the changes in order, so this function makes one more and waits for that: a quota for an unused client id. It
-/// does so twice, because a broker reports a group of changes before its logs, listeners and authorizer have seen them.
+/// A broker applies the changes in order, so this function makes one more and waits for that: a
+/// quota for an unused client id. It does so twice, because a broker reports a group of changes
+/// before its logs, listeners and authorizer have seen them.
 pub fn wait_for_changes(bootstrap: &str) {
     let brokers = Vec::from_iter(bootstrap.split(','));
     for client_id in ["marker"; 2].map(unique) {

@@ -1,4 +1,5 @@
-//! Builds record batches (magic 2) byte by byte, so that a test controls every field and can make any of them invalid.
+//! Builds record batches (magic 2) byte by byte, so that a test controls every field and can make
+//! any of them invalid.
 
 use std::io::Write;
 
@@ -30,12 +31,14 @@ impl Record {
         }
     }
 
-    /// Returns a record with a null key, whose value is the letter `A` repeated `value_bytes` times.
+    /// Returns a record with a null key, whose value is the letter `A` repeated `value_bytes`
+    /// times.
     pub fn filled(value_bytes: usize) -> Self {
         Self::value(vec![b'A'; value_bytes])
     }
 
-    /// Returns a record with a null key, whose value is seeded random bytes and therefore incompressible.
+    /// Returns a record with a null key, whose value is seeded random bytes and therefore
+    /// incompressible.
     pub fn random(value_bytes: usize, seed: u64) -> Self {
         Self::value(random(value_bytes, seed))
     }
@@ -126,8 +129,9 @@ pub fn batch(records: impl IntoIterator<Item = Record>) -> Batch {
 
 /// Returns an uncompressed batch whose wire size is exactly `wire_bytes` (at least 69).
 ///
-/// The batch usually has one record. Some sizes need two, because a record's size skips a value where its length varint
-/// grows. For example, a body of 8,191 bytes gives a record of 8,193 bytes, and a body of 8,192 gives 8,195.
+/// The batch usually has one record. Some sizes need two, because a record's size skips a value
+/// where its length varint grows. For example, a body of 8,191 bytes gives a record of 8,193 bytes,
+/// and a body of 8,192 gives 8,195.
 pub fn batch_of_bytes(wire_bytes: usize) -> Batch {
     for first in [vec![], vec![Record::filled(1)]] {
         for overhead in HEADER_BYTES + 7..HEADER_BYTES + 32 {
@@ -146,7 +150,8 @@ pub fn batch_of_bytes(wire_bytes: usize) -> Batch {
 }
 
 impl Batch {
-    /// Sets the codec. The records become one gzip member, raw snappy block, lz4 frame or zstd frame.
+    /// Sets the codec. The records become one gzip member, raw snappy block, lz4 frame or zstd
+    /// frame.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.codec = codec;
         self
@@ -257,7 +262,8 @@ impl Batch {
 
         let mut out = Vec::with_capacity(covered.len() + 21 + self.trailing.len());
         out.extend(self.base_offset.to_be_bytes());
-        // In addition to the bytes that the CRC covers, the length counts the leader epoch (4 bytes), magic (1) and CRC (4).
+        // In addition to the bytes that the CRC covers, the length counts the leader epoch (4
+        // bytes), magic (1) and CRC (4).
         out.extend(
             self.length
                 .unwrap_or(covered.len() as i32 + 9)

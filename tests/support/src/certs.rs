@@ -1,4 +1,5 @@
-//! Generates a certificate authority and leaf certificates as PEM files. Keys use PKCS#8, the only format that Kafka accepts.
+//! Generates a certificate authority and leaf certificates as PEM files. Keys use PKCS#8, the only
+//! format that Kafka accepts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,8 +16,9 @@ pub struct Certs {
 }
 
 impl Certs {
-    /// Generates a certificate authority and three leaf certificates: `server` (localhost, 127.0.0.1, ::1, `*.kafka.test`),
-    /// `client` and `expired`. The `expired` certificate can be used by a server or a client, and its validity ended in 2021.
+    /// Generates a certificate authority and three leaf certificates: `server` (localhost,
+    /// 127.0.0.1, ::1, `*.kafka.test`), `client` and `expired`. The `expired` certificate can be
+    /// used by a server or a client, and its validity ended in 2021.
     pub fn generate(dir: &Path) -> Self {
         fs::create_dir_all(dir).unwrap();
         let ca_key = KeyPair::generate().unwrap();
@@ -88,7 +90,8 @@ impl Certs {
         self.dir.join(format!("{leaf}.key"))
     }
 
-    /// Returns the path of a PEM key store with a leaf's private key and chain, for Kafka and its Java clients.
+    /// Returns the path of a PEM key store with a leaf's private key and chain, for Kafka and its
+    /// Java clients.
     pub fn store(&self, leaf: &str) -> PathBuf {
         self.dir.join(format!("{leaf}.pem"))
     }

@@ -1,4 +1,5 @@
-//! Generates claim check traffic that covers redeemed values, missing objects and a missing fallback topic.
+//! Generates claim check traffic that covers redeemed values, missing objects and a missing
+//! fallback topic.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,8 @@ const PRODUCE: i16 = 9;
 pub const REDEEMED_TOPIC: &str = "loans";
 /// The topic whose objects are deleted, so that its tickets go to the fallback topic.
 pub const MISSING_OBJECTS_TOPIC: &str = "returns";
-/// The topic that has no fallback topic. Its objects are deleted too, so its tickets cannot be redeemed.
+/// The topic that has no fallback topic. Its objects are deleted too, so its tickets cannot be
+/// redeemed.
 pub const NO_FALLBACK_TOPIC: &str = "deposits";
 
 /// Three topics whose values are offloaded to a local directory.
@@ -68,8 +70,8 @@ impl Claims {
         let part = Part::new(&self.topics[0], records.base_timestamp(-1).build());
         let responses = connection.produce(PRODUCE, 1, &[part]);
         assert_eq!(responses[0].code, 87, "{:?}", responses[0].text);
-        // The second batch skips sequence numbers, so the broker refuses it with `OUT_OF_ORDER_SEQUENCE_NUMBER (45)` after
-        // its object has been written.
+        // The second batch skips sequence numbers, so the broker refuses it with
+        // `OUT_OF_ORDER_SEQUENCE_NUMBER (45)` after its object has been written.
         let (id, epoch) = admin::init_producer_id(&sizegate.bootstrap());
         for (sequence, code) in [(0, 0), (3, 45)] {
             let large = Record::random(100_000, 1_000_000 + 10 * round + sequence as u64);
@@ -87,7 +89,8 @@ impl Claims {
         read(REDEEMED_TOPIC);
         read(MISSING_OBJECTS_TOPIC);
         if round % 3 == 1 {
-            // Fetch this topic only in every third round, because the fetch is slow and returns no records.
+            // Fetch this topic only in every third round, because the fetch is slow and returns no
+            // records.
             read(NO_FALLBACK_TOPIC);
         }
     }

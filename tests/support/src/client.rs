@@ -1,7 +1,8 @@
-//! A blocking Kafka client for a single connection. It can send any request at any version, pipeline
-//! requests, and send arbitrary bytes.
+//! A blocking Kafka client for a single connection. It can send any request at any version,
+//! pipeline requests, and send arbitrary bytes.
 //!
-//! The client decodes responses with `kafka-protocol`. To send a malformed request, use [`Connection::send_bytes`].
+//! The client decodes responses with `kafka-protocol`. To send a malformed request, use
+//! [`Connection::send_bytes`].
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
@@ -21,8 +22,8 @@ use uuid::Uuid;
 
 use crate::HANG_TIMEOUT;
 
-/// The time for a response to begin. A Fetch request with a longer `max_wait_ms` therefore fails its
-/// test unless it is answered early.
+/// The time for a response to begin. A Fetch request with a longer `max_wait_ms` therefore fails
+/// its test unless it is answered early.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A topic's name and id. Produce uses the name up to v12, and the id from v13.
@@ -57,7 +58,8 @@ impl Part {
     }
 }
 
-/// One partition's entry in a Produce response. Entries that compare equal are indistinguishable to a client.
+/// One partition's entry in a Produce response. Entries that compare equal are indistinguishable to
+/// a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
     /// The topic's name (up to v12) or id (from v13).
@@ -170,7 +172,8 @@ impl Connection {
         Ok((header.correlation_id, response))
     }
 
-    /// Sends raw bytes. If the peer has closed the connection, the error is ignored, because the next read will report it.
+    /// Sends raw bytes. If the peer has closed the connection, the error is ignored, because the
+    /// next read will report it.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         if let Err(error) = self.stream.write_all(bytes) {
             let closed = matches!(
@@ -214,7 +217,8 @@ impl Connection {
         self.stream.shutdown(Shutdown::Write).unwrap();
     }
 
-    /// Returns whether the peer closes the connection within `limit`. Panics if the peer sends any data.
+    /// Returns whether the peer closes the connection within `limit`. Panics if the peer sends any
+    /// data.
     pub fn is_closed_within(&mut self, limit: Duration) -> bool {
         let start = Instant::now();
         let mut byte = [0];
@@ -229,7 +233,8 @@ impl Connection {
         }
     }
 
-    /// Sends a Produce request and returns the responses, sorted by topic and partition. `acks` must not be 0.
+    /// Sends a Produce request and returns the responses, sorted by topic and partition. `acks`
+    /// must not be 0.
     pub fn produce(&mut self, version: i16, acks: i16, parts: &[Part]) -> Vec<Response> {
         assert_ne!(acks, 0, "acks=0 has no response: use send_produce");
         let correlation = self.send_produce(version, acks, parts);
@@ -243,19 +248,21 @@ impl Connection {
         responses
     }
 
-    /// Sends a Produce request and returns its correlation id. Consecutive parts of the same topic share a topic entry.
+    /// Sends a Produce request and returns its correlation id. Consecutive parts of the same topic
+    /// share a topic entry.
     pub fn send_produce(&mut self, version: i16, acks: i16, parts: &[Part]) -> i32 {
         self.send(&produce_request(None, acks, parts), version)
     }
 
-    /// Reads the next Produce response, and returns its correlation id and its entries, sorted by topic and partition.
+    /// Reads the next Produce response, and returns its correlation id and its entries, sorted by
+    /// topic and partition.
     pub fn receive_produce(&mut self, version: i16) -> Result<(i32, Vec<Response>), ErrorKind> {
         let (correlation, response) = self.try_receive::<ProduceResponse>(version)?;
         Ok((correlation, responses(&response, version)))
     }
 
-    /// Returns the API versions that the peer advertises. The request identifies the client software with this name and
-    /// version.
+    /// Returns the API versions that the peer advertises. The request identifies the client
+    /// software with this name and version.
     pub fn api_versions(&mut self, software: &str, software_version: &str) -> ApiVersionsResponse {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text(software))
@@ -330,7 +337,8 @@ pub fn frame<R: Request>(
     header
         .encode(&mut buffer, R::header_version(version))
         .expect("an encodable header");
-    // A Produce request may have both a topic name and an id: the encoder omits the field that the version lacks.
+    // A Produce request may have both a topic name and an id: the encoder omits the field that the
+    // version lacks.
     request
         .encode(&mut buffer, version)
         .unwrap_or_else(|error| panic!("not encodable at v{version}: {error}"));

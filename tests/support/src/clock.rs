@@ -8,8 +8,8 @@ use crate::HANG_TIMEOUT;
 
 /// A guard that stops the current runtime's clock.
 ///
-/// A paused clock alone jumps to the next timer whenever the runtime waits for a socket. It does not jump while a blocking task
-/// is running.
+/// A paused clock alone jumps to the next timer whenever the runtime waits for a socket. It does
+/// not jump while a blocking task is running.
 ///
 /// The clock runs again after [`HANG_TIMEOUT`] of real time, so that a test that waits for a timer
 /// fails instead of hanging.

@@ -12,7 +12,8 @@ pub struct CommandOutput {
     pub code: i32,
     /// The standard output.
     pub out: String,
-    /// The standard error, without the notice that sizegate prints whenever the cluster is slow to respond.
+    /// The standard error, without the notice that sizegate prints whenever the cluster is slow to
+    /// respond.
     pub err: String,
 }
 
@@ -48,7 +49,8 @@ pub fn sizegate_without_config(arguments: &[&str]) -> CommandOutput {
     CommandOutput::run(command)
 }
 
-/// Runs the command like [`sizegate`], but limits its private memory, including thread stacks, to `data_kib` KiB.
+/// Runs the command like [`sizegate`], but limits its private memory, including thread stacks, to
+/// `data_kib` KiB.
 pub fn sizegate_with_memory_limit(
     data_kib: usize,
     arguments: &[&str],
@@ -70,9 +72,9 @@ fn run(mut command: Command, arguments: &[&str], yaml: &str) -> CommandOutput {
     ran
 }
 
-/// Runs a shell command line that calls `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` of the latest Kafka
-/// release. Bash only records the arguments of each call, and a single JVM then runs all of the calls. Returns once the bootstrap
-/// servers have applied the changes.
+/// Runs a shell command line that calls `kafka-configs.sh`, `kafka-acls.sh` or `kafka-topics.sh` of
+/// the latest Kafka release. Bash only records the arguments of each call, and a single JVM then
+/// runs all of the calls. Returns once the bootstrap servers have applied the changes.
 pub fn kafka_tool(line: &str) -> CommandOutput {
     let dir = new_dir("tool");
     let script = format!(
@@ -97,8 +99,8 @@ pub fn kafka_tool(line: &str) -> CommandOutput {
     ran
 }
 
-/// Returns a command that runs `script` in Bash and stops at the first error. sizegate, the test clients and Kafka's tools
-/// are on the script's `PATH`.
+/// Returns a command that runs `script` in Bash and stops at the first error. sizegate, the test
+/// clients and Kafka's tools are on the script's `PATH`.
 pub fn shell(script: &str) -> Command {
     let python = programs::script("install/python-env.sh", &[]);
     let kcat = programs::script("install/debian.sh", &["kcat"]);
@@ -111,7 +113,8 @@ pub fn shell(script: &str) -> Command {
     ]
     .map(|program| program.parent().unwrap().display().to_string());
     let mut command = Command::new("bash");
-    // kcat's folder comes last, because it can be /usr/bin, whose other programs must not hide newer ones.
+    // kcat's folder comes last, because it can be /usr/bin, whose other programs must not hide
+    // newer ones.
     command.args([
         "-ec",
         &format!("export PATH='{sizegate}:{kafka}:{python}':$PATH:'{kcat}'\n{script}"),

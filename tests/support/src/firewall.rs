@@ -13,7 +13,8 @@ struct State {
     is_blocked: AtomicBool,
 }
 
-/// A running relay. Start it before the broker, because the broker must advertise the relay's address.
+/// A running relay. Start it before the broker, because the broker must advertise the relay's
+/// address.
 pub struct Firewall {
     pub address: SocketAddr,
     state: Arc<State>,
@@ -35,7 +36,8 @@ impl Firewall {
         self.state.server.set(server).unwrap();
     }
 
-    /// Blocks or unblocks traffic. While traffic is blocked, a connection is closed as soon as it carries data.
+    /// Blocks or unblocks traffic. While traffic is blocked, a connection is closed as soon as it
+    /// carries data.
     pub fn set_blocked(&self, is_blocked: bool) {
         self.state.is_blocked.store(is_blocked, Ordering::Relaxed);
     }

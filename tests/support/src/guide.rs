@@ -11,7 +11,8 @@ pub struct Guide {
     blocks: Vec<(String, String)>,
 }
 
-/// A section of a guide. A test must take all of its code blocks in order, and fails if any remain when the step is dropped.
+/// A section of a guide. A test must take all of its code blocks in order, and fails if any remain
+/// when the step is dropped.
 pub struct Step {
     /// The heading, without its number.
     pub title: String,
@@ -26,7 +27,8 @@ impl Step {
         self.text.contains(words)
     }
 
-    /// Asserts that the step contains these words. Call this when the test's next action follows an instruction in the text.
+    /// Asserts that the step contains these words. Call this when the test's next action follows an
+    /// instruction in the text.
     #[track_caller]
     pub fn expect(&self, words: &str) {
         assert!(
@@ -95,14 +97,16 @@ impl Guide {
         }
     }
 
-    /// Returns the part of the page below this second-level heading. The part may contain several steps.
+    /// Returns the part of the page below this second-level heading. The part may contain several
+    /// steps.
     pub fn part(&self, title: &str) -> Self {
         let mut parts = self.text.split("\n## ");
         let part = parts.find(|part| part.lines().next() == Some(title));
         self.with_text(format!("\n## {}", part.expect(title)))
     }
 
-    /// Returns the page with the example value `shown` replaced by `own`, as a reader would do when following the guide.
+    /// Returns the page with the example value `shown` replaced by `own`, as a reader would do when
+    /// following the guide.
     pub fn replace(&self, shown: &str, own: &str) -> Self {
         self.with_text(self.text.replace(shown, own))
     }
@@ -135,8 +139,8 @@ impl Guide {
         self.blocks[self.position(words)].1.clone()
     }
 
-    /// Finds the command that contains `words`, and asserts that the next code block matches `output`. In that block, `…`
-    /// matches any text. Differences in whitespace are ignored.
+    /// Finds the command that contains `words`, and asserts that the next code block matches
+    /// `output`. In that block, `…` matches any text. Differences in whitespace are ignored.
     #[track_caller]
     pub fn assert_shows(&self, words: &str, output: &str) {
         let (language, shown) = &self.blocks[self.position(words) + 1];

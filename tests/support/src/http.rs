@@ -5,7 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 
 use crate::HANG_TIMEOUT;
 
-/// Sends `GET path` and returns the status and body. Fails if the connection fails or the response head is incomplete.
+/// Sends `GET path` and returns the status and body. Fails if the connection fails or the response
+/// head is incomplete.
 pub fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
     request(address, "GET", path, "")
 }

@@ -1,4 +1,5 @@
-//! Runs real Kafka brokers (KRaft, combined roles) on free ports of 127.0.0.1, each in its own directory.
+//! Runs real Kafka brokers (KRaft, combined roles) on free ports of 127.0.0.1, each in its own
+//! directory.
 
 mod config;
 mod host;
@@ -27,8 +28,8 @@ pub const PLAIN_USER: (&str, &str) = ("alice", "alice-pw");
 pub const SCRAM_256_USER: (&str, &str) = ("bob", "bob-pw");
 /// The name and password of the SCRAM-SHA-512 user.
 pub const SCRAM_512_USER: (&str, &str) = ("carol", "carol-pw");
-/// A second SCRAM-SHA-256 user, to whom tests may grant permissions. Do not use bob or carol for that, because some tests
-/// count the topics that they can see.
+/// A second SCRAM-SHA-256 user, to whom tests may grant permissions. Do not use bob or carol for
+/// that, because some tests count the topics that they can see.
 pub const ACL_TEST_USER: (&str, &str) = ("dave", "dave-pw");
 
 /// The timeout for a broker's startup: ten times what a loaded two-core machine needs.
@@ -54,8 +55,9 @@ pub struct Kafka {
     is_shared: bool,
 }
 
-/// The topics that a test created on shared brokers, by broker address. They are deleted when the test's thread exits, because
-/// every proxy describes all topics at startup. Describing leftover topics would cause more than half of a shared broker's load.
+/// The topics that a test created on shared brokers, by broker address. They are deleted when the
+/// test's thread exits, because every proxy describes all topics at startup. Describing leftover
+/// topics would cause more than half of a shared broker's load.
 #[derive(Default)]
 struct TestTopics(HashMap<String, Vec<Topic>>);
 
@@ -65,8 +67,8 @@ thread_local! {
 
 impl TestTopics {
     fn add(address: String, topic: &Topic) {
-        // Track topics only on the test's own thread, which has a name. A thread that the test spawned exits earlier, and
-        // would delete its topics while the test still needs them.
+        // Track topics only on the test's own thread, which has a name. A thread that the test
+        // spawned exits earlier, and would delete its topics while the test still needs them.
         if std::thread::current().name().is_some() {
             TEST_TOPICS
                 .with_borrow_mut(|all| all.0.entry(address).or_default().push(topic.clone()));
@@ -153,8 +155,9 @@ impl Kafka {
         kafka
     }
 
-    /// Returns a single-node cluster of this version, which is shared by all tests of a binary. Use [`Self::topic`] for unique
-    /// topic names, and change nothing that another test could observe. A test's topics are deleted when the test ends.
+    /// Returns a single-node cluster of this version, which is shared by all tests of a binary. Use
+    /// [`Self::topic`] for unique topic names, and change nothing that another test could observe.
+    /// A test's topics are deleted when the test ends.
     pub fn shared(version: &str) -> &'static Self {
         toolchain::require("a Kafka broker");
         static SHARED: Mutex<Option<HashMap<String, &'static Kafka>>> = Mutex::new(None);
@@ -164,7 +167,8 @@ impl Kafka {
         if let Some(kafka) = shared.get(version) {
             return kafka;
         }
-        // The broker gets its own process, because some tests send requests that may exhaust its memory.
+        // The broker gets its own process, because some tests send requests that may exhaust its
+        // memory.
         let options = KafkaOptions::default().apart([1]);
         let kafka = Box::leak(Box::new(Self::start(version, options)));
         kafka.is_shared = true;
@@ -276,8 +280,8 @@ impl Kafka {
         process.signal(name);
     }
 
-    /// Replaces a single-node cluster with an empty one that has a new id and the same address. The node must have its own
-    /// process.
+    /// Replaces a single-node cluster with an empty one that has a new id and the same address. The
+    /// node must have its own process.
     pub fn rebuild(&mut self) {
         self.kill(1);
         fs::remove_dir_all(self.find(1).dir.join("data")).unwrap();
@@ -336,7 +340,8 @@ impl Kafka {
         admin::alter_topic_config(&self.any(), topic, changes);
     }
 
-    /// Sets or unsets keys of a broker's dynamic configuration. An empty `id` selects the cluster-wide default.
+    /// Sets or unsets keys of a broker's dynamic configuration. An empty `id` selects the
+    /// cluster-wide default.
     pub fn alter_broker_config(&self, id: &str, changes: &[(&str, Option<&str>)]) {
         admin::alter_broker_config(&self.any(), id, changes);
     }
@@ -345,8 +350,8 @@ impl Kafka {
         admin::delete_topic(&self.any(), topic);
     }
 
-    /// Returns the offset that the partition's next record will get. Without transactions, this is the number of records
-    /// appended.
+    /// Returns the offset that the partition's next record will get. Without transactions, this is
+    /// the number of records appended.
     pub fn latest_offset(&self, topic: &str, partition: i32) -> i64 {
         admin::latest_offset(&self.any(), topic, partition)
     }
@@ -381,7 +386,8 @@ impl Kafka {
         *lock(&node.instance) = Some(instance);
     }
 
-    /// Returns the command that runs `scripts/NAME` for this node. The script formats the node's directory if necessary.
+    /// Returns the command that runs `scripts/NAME` for this node. The script formats the node's
+    /// directory if necessary.
     fn script(&self, name: &str, node: &Node) -> Command {
         let mut command = Command::new(programs::repo().join("scripts").join(name));
         command
@@ -423,8 +429,8 @@ impl Kafka {
         });
     }
 
-    /// Waits until every running node lists all running nodes in its metadata. This is needed because a node reports that it
-    /// is ready before the others know of it.
+    /// Waits until every running node lists all running nodes in its metadata. This is needed
+    /// because a node reports that it is ready before the others know of it.
     fn wait_until_all_are_known(&self) {
         let up: Vec<&Node> = self.nodes.iter().filter(|node| node.is_up()).collect();
         for node in &up {

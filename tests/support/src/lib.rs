@@ -1,9 +1,12 @@
-//! Provides the building blocks of the integration tests. It runs real brokers, real clients and the proxy as processes, and
-//! has a raw client that can send arbitrary bytes. Assertions about sizegate belong in the tests, not in this crate.
+//! Provides the building blocks of the integration tests. It runs real brokers, real clients and
+//! the proxy as processes, and has a raw client that can send arbitrary bytes. Assertions about
+//! sizegate belong in the tests, not in this crate.
 //!
-//! Every process that a test starts is killed when the test ends, even if the test panics or is interrupted ([`process`]).
+//! Every process that a test starts is killed when the test ends, even if the test panics or is
+//! interrupted ([`process`]).
 //!
-//! This crate does not depend on the proxy, policy or cluster crates, so a change in them does not recompile it.
+//! This crate does not depend on the proxy, policy or cluster crates, so a change in them does not
+//! recompile it.
 
 #![allow(
     clippy::unwrap_used,
@@ -59,8 +62,8 @@ pub use programs::Program;
 pub use random::Random;
 pub use sizegate::Sizegate;
 
-/// The Kafka release for tests of sizegate's own behaviour, and the only one that `make test` uses. It must match the release
-/// in `scripts/lib.sh`.
+/// The Kafka release for tests of sizegate's own behaviour, and the only one that `make test` uses.
+/// It must match the release in `scripts/lib.sh`.
 pub const LATEST_KAFKA: &str = "4.4.0";
 
 /// The Kafka releases for tests whose result depends on how the broker behaves.
@@ -75,8 +78,8 @@ pub const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Polls `probe` until it returns `Some`, and returns that value.
 ///
-/// Panics with `what` after `limit`. The limit must not be used to measure speed, because test machines can be slow.
-/// It is usually [`HANG_TIMEOUT`].
+/// Panics with `what` after `limit`. The limit must not be used to measure speed, because test
+/// machines can be slow. It is usually [`HANG_TIMEOUT`].
 pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -84,7 +87,8 @@ pub fn eventually<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Opt
             return found;
         }
         assert!(start.elapsed() < limit, "{what}: not within {limit:?}");
-        // Back off during long waits, because polling takes CPU time from the processes that the test is waiting for.
+        // Back off during long waits, because polling takes CPU time from the processes that the
+        // test is waiting for.
         let pause = start.elapsed() / 10;
         std::thread::sleep(pause.clamp(Duration::from_millis(10), Duration::from_millis(100)));
     }
@@ -96,7 +100,8 @@ pub struct SharedResource<T> {
 }
 
 impl<T> SharedResource<T> {
-    /// Creates a resource for `count` tests that each call [`Self::get`] once. Any further call starts a separate instance.
+    /// Creates a resource for `count` tests that each call [`Self::get`] once. Any further call
+    /// starts a separate instance.
     pub const fn for_tests(count: usize) -> Self {
         Self {
             state: Mutex::new((count, None)),
@@ -121,7 +126,8 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the number in an environment variable, or `default`. Developers set these variables for longer manual runs.
+/// Returns the number in an environment variable, or `default`. Developers set these variables for
+/// longer manual runs.
 pub fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| {
         let number = text.parse();
@@ -129,7 +135,8 @@ pub fn env_number(variable: &str, default: u64) -> u64 {
     })
 }
 
-/// Returns the seeds of a property test that has its own generator. `variable` overrides their number.
+/// Returns the seeds of a property test that has its own generator. `variable` overrides their
+/// number.
 pub fn seeds(variable: &str, default_count: u64) -> std::ops::Range<u64> {
     let first = env_number("PROPTEST_RNG_SEED", 0);
     first..first + env_number(variable, default_count)
@@ -141,7 +148,8 @@ pub fn unique(stem: &str) -> String {
     format!("{stem}-{}", &id[..8])
 }
 
-/// Declares an ignored test in place of the `external` module, so that the test output shows that the module was not built.
+/// Declares an ignored test in place of the `external` module, so that the test output shows that
+/// the module was not built.
 #[macro_export]
 macro_rules! external_tests_are_omitted {
     () => {

@@ -1,5 +1,5 @@
-//! A stand-in for a bootstrap name or a virtual address, which a test can point at another server. As with DNS, only new
-//! connections follow the change.
+//! A stand-in for a bootstrap name or a virtual address, which a test can point at another server.
+//! As with DNS, only new connections follow the change.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};

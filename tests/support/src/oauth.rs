@@ -1,6 +1,7 @@
 //! A real OAuth server (`tests/oauth/server`) and real brokers that validate its signed JWTs.
 //!
-//! One server serves all tests of a binary. It accepts any client id, which becomes the subject of the client's tokens.
+//! One server serves all tests of a binary. It accepts any client id, which becomes the subject of
+//! the client's tokens.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -24,15 +25,16 @@ use crate::{
     unique,
 };
 
-/// Returns the shared broker that uses [`options`]. The listeners at `sasl_bootstrap()` and `sasl_tls_bootstrap()` accept
-/// only OAUTHBEARER. The one at `bootstrap()` needs no authentication, so the helper methods of [`Kafka`] still work.
+/// Returns the shared broker that uses [`options`]. The listeners at `sasl_bootstrap()` and
+/// `sasl_tls_bootstrap()` accept only OAUTHBEARER. The one at `bootstrap()` needs no
+/// authentication, so the helper methods of [`Kafka`] still work.
 pub fn kafka() -> &'static Kafka {
     static KAFKA: OnceLock<Kafka> = OnceLock::new();
     KAFKA.get_or_init(|| Kafka::start(KAFKA_VERSIONS[1], options()))
 }
 
-/// Returns the options of a cluster whose SASL listeners accept only the OAuth server's tokens. A session ends when its token
-/// expires. The nodes must run in the shared JVM.
+/// Returns the options of a cluster whose SASL listeners accept only the OAuth server's tokens. A
+/// session ends when its token expires. The nodes must run in the shared JVM.
 pub fn options() -> KafkaOptions {
     const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
     let issuer = format!("http://{}", server());
@@ -73,7 +75,8 @@ pub fn token_endpoint() -> String {
     format!("http://{}/token", server())
 }
 
-/// Sends the SASL exchange for `token`. A broker that accepts it answers with no error code and empty `auth_bytes`.
+/// Sends the SASL exchange for `token`. A broker that accepts it answers with no error code and
+/// empty `auth_bytes`.
 pub fn authenticate(connection: &mut Connection, token: &str) -> SaslAuthenticateResponse {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("OAUTHBEARER"));
     assert_eq!(connection.ask(&handshake, 1).error_code, 0, "SaslHandshake");
@@ -138,8 +141,8 @@ impl Client {
         connection
     }
 
-    /// Returns a Python program that connects as this client with librdkafka (`client=confluent`). The program requests its
-    /// own tokens and does not use TLS.
+    /// Returns a Python program that connects as this client with librdkafka (`client=confluent`).
+    /// The program requests its own tokens and does not use TLS.
     pub fn confluent(&self, file: &str) -> Program {
         Program::python(file)
             .arg("client", "confluent")

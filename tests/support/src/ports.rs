@@ -1,9 +1,9 @@
-//! Allocates free ports below the kernel's ephemeral range (32768 and up). An outgoing connection therefore cannot take a
-//! port while it is unbound, for example while a killed broker is down.
+//! Allocates free ports below the kernel's ephemeral range (32768 and up). An outgoing connection
+//! therefore cannot take a port while it is unbound, for example while a killed broker is down.
 //!
-//! A broker does not bind its ports until seconds after they are allocated, so another test run could take them in the
-//! meantime. To prevent this, ports are reserved in blocks. A test process locks a block by listening on the block's first
-//! port until it exits.
+//! A broker does not bind its ports until seconds after they are allocated, so another test run
+//! could take them in the meantime. To prevent this, ports are reserved in blocks. A test process
+//! locks a block by listening on the block's first port until it exits.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::RandomState;
@@ -16,12 +16,14 @@ use tokio::net::TcpSocket;
 
 /// The ports that tests use. The demo's scripts use higher ones (`scripts/lib.sh`).
 const RANGE: Range<u16> = 20_000..30_976;
-/// The number of ports in a block. The first port is the lock, and the others are allocated to tests.
+/// The number of ports in a block. The first port is the lock, and the others are allocated to
+/// tests.
 const BLOCK: u16 = 33;
 /// The number of random blocks to try before concluding that none is free.
 const MAX_ATTEMPTS: usize = 10_000;
-/// The number of later leases that must end before a lease's ports are used again. A test may expect that nothing answers at
-/// the address of a proxy that it has dropped, and its clients may still be reconnecting.
+/// The number of later leases that must end before a lease's ports are used again. A test may
+/// expect that nothing answers at the address of a proxy that it has dropped, and its clients may
+/// still be reconnecting.
 const QUARANTINED_LEASES: usize = 300;
 
 struct Block {
@@ -32,7 +34,8 @@ struct Block {
 
 static BLOCKS: Mutex<Vec<Block>> = Mutex::new(Vec::new());
 
-/// Reserves `count` consecutive free ports (at most 32) on 127.0.0.1 until the process exits, and returns the first.
+/// Reserves `count` consecutive free ports (at most 32) on 127.0.0.1 until the process exits, and
+/// returns the first.
 pub fn free_ports(count: u16) -> u16 {
     assert!(count < BLOCK, "cannot reserve {count} consecutive ports");
     let mut blocks = super::lock(&BLOCKS);
@@ -57,7 +60,8 @@ pub fn free_ports(count: u16) -> u16 {
 /// The ports of ended leases, oldest first.
 static RETURNED: Mutex<VecDeque<Range<u16>>> = Mutex::new(VecDeque::new());
 
-/// Consecutive ports that are reserved until this value is dropped. One process starts more proxies than the range has room for.
+/// Consecutive ports that are reserved until this value is dropped. One process starts more proxies
+/// than the range has room for.
 pub struct Lease(Range<u16>);
 
 impl Lease {
@@ -89,8 +93,9 @@ impl Drop for Lease {
 
 /// Returns whether a server can listen on this port.
 ///
-/// A child process that another test is starting holds a copy of every socket until it calls `exec`. This socket therefore
-/// never listens, so that such a copy cannot keep the server from binding the port.
+/// A child process that another test is starting holds a copy of every socket until it calls
+/// `exec`. This socket therefore never listens, so that such a copy cannot keep the server from
+/// binding the port.
 fn is_free(port: u16) -> bool {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();

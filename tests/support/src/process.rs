@@ -1,11 +1,13 @@
 //! Runs child processes that are killed when their test ends, even if the test panics or is killed.
 //!
-//! Each child runs under a small shell that waits on a pipe from this process. When the pipe closes, the shell kills the
-//! child and removes the child's directory. The pipe closes when [`Supervised`] is dropped. It also closes when the test
-//! binary exits or is killed, which covers values in statics, as those are never dropped.
+//! Each child runs under a small shell that waits on a pipe from this process. When the pipe
+//! closes, the shell kills the child and removes the child's directory. The pipe closes when
+//! [`Supervised`] is dropped. It also closes when the test binary exits or is killed, which covers
+//! values in statics, as those are never dropped.
 //!
-//! The shell has its own process group, so it survives Ctrl-C and can still clean up. `PR_SET_PDEATHSIG` cannot replace the
-//! shell: it fires when the spawning *thread* exits, and a shared broker must outlive the thread that started it.
+//! The shell has its own process group, so it survives Ctrl-C and can still clean up.
+//! `PR_SET_PDEATHSIG` cannot replace the shell: it fires when the spawning *thread* exits, and a
+//! shared broker must outlive the thread that started it.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -27,7 +29,8 @@ code=$?
 exit $code
 "#;
 
-/// A running process with its own directory, which holds its `stdout`, `stderr` and temporary files.
+/// A running process with its own directory, which holds its `stdout`, `stderr` and temporary
+/// files.
 pub struct Supervised {
     shell: Child,
     pipe: Option<ChildStdin>,
@@ -44,8 +47,9 @@ pub fn new_dir(stem: &str) -> PathBuf {
     dir
 }
 
-/// Creates a temporary directory, and starts a shell that removes it when this process exits. The shell retries for a few
-/// seconds, because child processes that are being killed may still write to the directory.
+/// Creates a temporary directory, and starts a shell that removes it when this process exits. The
+/// shell retries for a few seconds, because child processes that are being killed may still write
+/// to the directory.
 fn create_temp_root() -> (PathBuf, Child) {
     const REMOVER: &str = r#"
 read -r word
@@ -76,7 +80,8 @@ impl Supervised {
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(SUPERVISOR).arg("supervisor").arg(dir);
         shell.arg(command.get_program()).args(command.get_args());
-        // A killed process cannot remove its temporary files, so keep them in the directory that is removed afterwards.
+        // A killed process cannot remove its temporary files, so keep them in the directory that is
+        // removed afterwards.
         shell.env("TMPDIR", dir);
         for (key, value) in command.get_envs() {
             match value {
@@ -130,7 +135,8 @@ impl Supervised {
         read_lossy(&self.dir.join("stderr"))
     }
 
-    /// Truncates the standard output and standard error files. This is safe because the process opens them in append mode.
+    /// Truncates the standard output and standard error files. This is safe because the process
+    /// opens them in append mode.
     pub fn clear_output(&self) {
         for stream in ["stdout", "stderr"] {
             fs::write(self.dir.join(stream), "").unwrap();
@@ -155,7 +161,8 @@ impl Supervised {
         let Ok(stat) = fs::read_to_string(format!("/proc/{}/stat", self.pid)) else {
             return false;
         };
-        // The format is `pid (name) state …`. The name may contain any character, so split at the last parenthesis.
+        // The format is `pid (name) state …`. The name may contain any character, so split at the
+        // last parenthesis.
         stat.rsplit(')')
             .next()
             .is_some_and(|rest| !rest.trim_start().starts_with(['Z', 'X']))
@@ -193,7 +200,8 @@ impl Supervised {
         Some(kib.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024)
     }
 
-    /// Returns the resident memory in bytes and the number of open file descriptors, or `None` if the process has exited.
+    /// Returns the resident memory in bytes and the number of open file descriptors, or `None` if
+    /// the process has exited.
     pub fn resource_usage(&self) -> Option<(u64, u64)> {
         let rss_bytes = self.try_status_bytes("VmRSS:")?;
         let descriptors = fs::read_dir(format!("/proc/{}/fd", self.pid)).ok()?.count();
@@ -215,7 +223,8 @@ impl Supervised {
         );
     }
 
-    /// Waits for the process to exit and returns its exit code, or `None` if it is still running after `limit`.
+    /// Waits for the process to exit and returns its exit code, or `None` if it is still running
+    /// after `limit`.
     pub fn wait(&mut self, limit: Duration) -> Option<i32> {
         let start = Instant::now();
         while self.is_running() {

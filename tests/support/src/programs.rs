@@ -1,7 +1,8 @@
-//! Runs real clients as programs (`tests/clients/`), and the scripts that install their dependencies (`scripts/`).
+//! Runs real clients as programs (`tests/clients/`), and the scripts that install their
+//! dependencies (`scripts/`).
 //!
-//! Every program takes `key=value` arguments, prints one JSON object per line, and exits with 0 on success. A refused record
-//! does not count as a failure.
+//! Every program takes `key=value` arguments, prints one JSON object per line, and exits with 0 on
+//! success. A refused record does not count as a failure.
 
 mod java;
 mod resident;
@@ -24,7 +25,8 @@ pub fn repo() -> &'static Path {
     package.ancestors().nth(2).unwrap()
 }
 
-/// Runs `scripts/NAME` and returns the path that it prints. The result is cached for each list of arguments.
+/// Runs `scripts/NAME` and returns the path that it prints. The result is cached for each list of
+/// arguments.
 pub fn script(name: &str, args: &[&str]) -> PathBuf {
     static DONE: Mutex<Option<HashMap<String, PathBuf>>> = Mutex::new(None);
     toolchain::require_script(name, args);
@@ -59,8 +61,8 @@ pub fn properties(dir: &Path, name: &str, lines: &[String]) -> PathBuf {
     path
 }
 
-/// Writes the properties file for a [`Program::connect_worker`], with `converter` for both keys and values. The worker's
-/// REST API listens on `port`, or on any free port if `port` is 0.
+/// Writes the properties file for a [`Program::connect_worker`], with `converter` for both keys and
+/// values. The worker's REST API listens on `port`, or on any free port if `port` is 0.
 pub fn worker_properties(dir: &Path, bootstrap: &str, converter: &str, port: u16) -> PathBuf {
     let lines = [
         format!("bootstrap.servers={bootstrap}"),
@@ -269,8 +271,8 @@ impl Running {
     /// Waits for a line that satisfies `wanted`, and returns the first such line.
     pub fn line(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         super::eventually(self.limit, &format!("{}: {what}", self.name), || {
-            // Check whether the process is running before reading its output. Otherwise it could print the line and exit
-            // between the two checks.
+            // Check whether the process is running before reading its output. Otherwise it could
+            // print the line and exit between the two checks.
             let running = self.process.is_running();
             let found = self.lines().into_iter().find(|line| wanted(line));
             assert!(

@@ -28,7 +28,8 @@ impl Random {
         self.below(n) == 0
     }
 
-    /// Returns a random element, or `None` if the slice is empty. The generator advances in both cases.
+    /// Returns a random element, or `None` if the slice is empty. The generator advances in both
+    /// cases.
     pub fn try_choose<T: Clone>(&mut self, from: &[T]) -> Option<T> {
         let at = self.index(from.len().max(1));
         from.get(at).cloned()

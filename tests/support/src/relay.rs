@@ -1,8 +1,10 @@
-//! A relay between sizegate and a real broker that holds back one chosen request or response, so that a test can kill a
-//! process at exactly that step. It can also delay or fail DescribeConfigs, which a real broker does only under overload.
+//! A relay between sizegate and a real broker that holds back one chosen request or response, so
+//! that a test can kill a process at exactly that step. It can also delay or fail DescribeConfigs,
+//! which a real broker does only under overload.
 //!
-//! The relay replaces the broker addresses in Metadata and FindCoordinator responses with its own, so both client sessions
-//! and the control plane pass through it. It supports only single-broker clusters.
+//! The relay replaces the broker addresses in Metadata and FindCoordinator responses with its own,
+//! so both client sessions and the control plane pass through it. It supports only single-broker
+//! clusters.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read};
@@ -68,7 +70,8 @@ struct Trap {
 }
 
 impl Trap {
-    /// Returns whether the trap is armed for this step. If so, disarms the trap and notifies the waiting test.
+    /// Returns whether the trap is armed for this step. If so, disarms the trap and notifies the
+    /// waiting test.
     fn catches(&self, step: Step) -> bool {
         let mut state = self.state.lock().unwrap();
         let is_it = state.armed == Some(step);
@@ -114,7 +117,8 @@ impl Relay {
         self.address.to_string()
     }
 
-    /// Arms the relay to hold back the next frame that matches `step`. That frame is never forwarded.
+    /// Arms the relay to hold back the next frame that matches `step`. That frame is never
+    /// forwarded.
     pub fn arm(&self, step: Step) {
         let mut state = self.trap.state.lock().unwrap();
         state.armed = Some(step);
@@ -207,7 +211,8 @@ impl Link {
             };
             let step = pending.and_then(|pending| pending.step(moment));
             if step.is_some_and(|step| self.trap.catches(step)) {
-                // Block until the connection closes. The test kills the process that is waiting for this frame.
+                // Block until the connection closes. The test kills the process that is waiting for
+                // this frame.
                 return from.read_exact(&mut [0]);
             }
             if let Some(pending) = pending.filter(|_| moment == Phase::Response) {

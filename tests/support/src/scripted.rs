@@ -1,9 +1,10 @@
-//! A mock broker whose responses a script controls. It can respond normally, twice, out of order, with garbage, in pieces, or
-//! never.
+//! A mock broker whose responses a script controls. It can respond normally, twice, out of order,
+//! with garbage, in pieces, or never.
 //!
-//! Requests from the control plane bypass the script and get normal responses, so a test scripts only its own connections.
-//! The control plane is recognised by its client id, which is `sizegate` or starts with `sizegate-`. To script its requests
-//! too, for example to simulate stale metadata, use [`Broker::start_with_control_script`].
+//! Requests from the control plane bypass the script and get normal responses, so a test scripts
+//! only its own connections. The control plane is recognised by its client id, which is `sizegate`
+//! or starts with `sizegate-`. To script its requests too, for example to simulate stale metadata,
+//! use [`Broker::start_with_control_script`].
 
 mod cluster;
 
@@ -69,7 +70,8 @@ pub type Script = dyn Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync;
 
 /// A running scripted broker. By default, it is node 1 and the only node.
 pub struct Broker {
-    /// The broker's initial view of the cluster. [`Self::update`] changes the view that scripts receive, but not this field.
+    /// The broker's initial view of the cluster. [`Self::update`] changes the view that scripts
+    /// receive, but not this field.
     pub cluster: Cluster,
     current: Arc<Mutex<Arc<Cluster>>>,
     control_counts: Arc<Mutex<HashMap<i16, usize>>>,
@@ -84,7 +86,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts a broker with `topics` (name, partitions, `max.message.bytes`) and a script for client requests.
+    /// Starts a broker with `topics` (name, partitions, `max.message.bytes`) and a script for
+    /// client requests.
     pub fn start(
         topics: &[(&str, i32, u64)],
         script: impl Fn(&Request, &Cluster) -> Option<Vec<Step>> + Send + Sync + 'static,
@@ -218,7 +221,8 @@ impl Broker {
         self.peers.lock().unwrap().clone()
     }
 
-    /// Returns the number of bytes received for requests that are still incomplete, excluding their length prefixes.
+    /// Returns the number of bytes received for requests that are still incomplete, excluding their
+    /// length prefixes.
     pub fn partial_request_bytes(&self) -> usize {
         self.arriving.bytes.load(Ordering::SeqCst)
     }
@@ -234,7 +238,8 @@ impl Broker {
     }
 }
 
-/// Dropping the broker closes its listener. The port stays reserved, so no other test will listen on it.
+/// Dropping the broker closes its listener. The port stays reserved, so no other test will listen
+/// on it.
 impl Drop for Broker {
     fn drop(&mut self) {
         self.stop.cancel();
@@ -363,8 +368,8 @@ async fn serve_connection(
 }
 
 impl Request {
-    /// Returns whether the control plane sent the request. Its client id is `sizegate-…` for the first request of a
-    /// connection, and `sizegate` afterwards.
+    /// Returns whether the control plane sent the request. Its client id is `sizegate-…` for the
+    /// first request of a connection, and `sizegate` afterwards.
     fn is_from_control_plane(&self) -> bool {
         let is_named = |id: &[u8]| id == b"sizegate" || id.starts_with(b"sizegate-");
         self.client_id().is_some_and(is_named)
@@ -427,7 +432,8 @@ pub fn share_fetch_response(
         .with_responses(vec![topic])
 }
 
-/// Returns the response that a normal broker would send, or `None` for `acks=0` or a request that this mock does not support.
+/// Returns the response that a normal broker would send, or `None` for `acks=0` or a request that
+/// this mock does not support.
 pub fn default_response(request: &Request, cluster: &Cluster) -> Option<Vec<u8>> {
     match ApiKey::try_from(request.api_key).ok()? {
         ApiKey::ApiVersions if request.version > 4 || request.version < 0 => {

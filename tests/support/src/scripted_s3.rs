@@ -1,4 +1,5 @@
-//! A mock S3 server that runs in the test process. It stores objects in memory, and injects the faults that a test scripts.
+//! A mock S3 server that runs in the test process. It stores objects in memory, and injects the
+//! faults that a test scripts.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -30,12 +31,14 @@ pub enum Fault {
     HangAfterProcessing,
     /// Closes the connection before reading the request's body.
     ResetBeforeBody,
-    /// Processes the request after a delay of one second. Works only with [`S3::set_persistent_fault`].
+    /// Processes the request after a delay of one second. Works only with
+    /// [`S3::set_persistent_fault`].
     Delayed,
-    /// Processes the request normally. Use this in a script to apply the next fault to a later request.
+    /// Processes the request normally. Use this in a script to apply the next fault to a later
+    /// request.
     NoFault,
-    /// Processes the request after the test cancels the token. While the request waits, [`S3::request_count`] counts it
-    /// under the method `HELD`.
+    /// Processes the request after the test cancels the token. While the request waits,
+    /// [`S3::request_count`] counts it under the method `HELD`.
     Held(CancellationToken),
 }
 
@@ -136,7 +139,8 @@ impl S3 {
         )
     }
 
-    /// Returns the YAML that configures this server as Google Cloud Storage, with a service account that needs no token.
+    /// Returns the YAML that configures this server as Google Cloud Storage, with a service account
+    /// that needs no token.
     pub fn google_yaml(&self) -> String {
         let account = "{\"private_key\": \"p\", \"private_key_id\": \"i\", \"client_email\": \"e\", \"disable_oauth\": true}";
         format!(
@@ -303,8 +307,9 @@ impl S3 {
     }
 }
 
-/// Returns whether a request is counted and subject to faults. Three kinds of request are exempt: requests for markers, the
-/// periodic listing of topics, and the listing that confirms one object's size.
+/// Returns whether a request is counted and subject to faults. Three kinds of request are exempt:
+/// requests for markers, the periodic listing of topics, and the listing that confirms one object's
+/// size.
 fn is_scripted(path: &str) -> bool {
     !["/=topic", "/=keys/", "delimiter=", "start-after="]
         .iter()

@@ -14,8 +14,9 @@ use super::{HANG_TIMEOUT, eventually, http, ports};
 /// The number of ports reserved for nodes, which leaves room for brokers that are added later.
 const NODE_PORTS: u16 = 6;
 
-/// Returns the path of the binary under test: `sizegate` in the target directory, unless `SIZEGATE_BIN` names another
-/// build, such as an earlier release. A relative `SIZEGATE_BIN` is resolved against the repository's root.
+/// Returns the path of the binary under test: `sizegate` in the target directory, unless
+/// `SIZEGATE_BIN` names another build, such as an earlier release. A relative `SIZEGATE_BIN` is
+/// resolved against the repository's root.
 ///
 /// # Panics
 /// Panics if the binary does not exist and cannot be built.
@@ -42,8 +43,9 @@ pub fn program() -> &'static str {
     })
 }
 
-/// Builds the binary in `directory` if the end-to-end tests were started directly with Cargo. Cargo does not build it in that
-/// case, because their package does not depend on it. The test scripts build the binary themselves and set `BINARY_IS_BUILT`.
+/// Builds the binary in `directory` if the end-to-end tests were started directly with Cargo. Cargo
+/// does not build it in that case, because their package does not depend on it. The test scripts
+/// build the binary themselves and set `BINARY_IS_BUILT`.
 fn build_if_needed(directory: &Path) {
     let is_e2e = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "sizegate-e2e");
     let cargo = std::env::var_os("CARGO")
@@ -53,14 +55,16 @@ fn build_if_needed(directory: &Path) {
     };
     let profile = directory.file_name().unwrap().to_str().unwrap();
     let mut build = Command::new(cargo);
-    // With --examples, Cargo enables the same features as `cargo test --workspace`, so that both share one build.
+    // With --examples, Cargo enables the same features as `cargo test --workspace`, so that both
+    // share one build.
     build.args(["build", "--workspace", "--bin", "sizegate", "--examples"]);
     build.args([
         "--profile",
         if profile == "debug" { "dev" } else { profile },
     ]);
     build.arg("--target-dir").arg(directory.parent().unwrap());
-    // Remove the variables that Cargo set for this test. Build scripts watch some of them, and would otherwise run again.
+    // Remove the variables that Cargo set for this test. Build scripts watch some of them, and
+    // would otherwise run again.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| {
             name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
@@ -76,7 +80,8 @@ fn build_if_needed(directory: &Path) {
     );
 }
 
-/// A running `sizegate run` process. It is killed when it is dropped or when the test process exits.
+/// A running `sizegate run` process. It is killed when it is dropped or when the test process
+/// exits.
 pub struct Sizegate {
     process: Supervised,
     command: Command,
@@ -100,8 +105,8 @@ pub struct Builder {
 }
 
 impl Sizegate {
-    /// Starts sizegate in front of `kafka` and waits until it is ready. `yaml` adds top-level keys, such as `rules` or
-    /// `mode`.
+    /// Starts sizegate in front of `kafka` and waits until it is ready. `yaml` adds top-level keys,
+    /// such as `rules` or `mode`.
     pub fn start(kafka: &Kafka, yaml: &str) -> Self {
         Self::builder(&kafka.bootstrap()).yaml(yaml).start()
     }
@@ -144,7 +149,8 @@ impl Sizegate {
             .unwrap_or_else(|error| panic!("GET {path}: {error}\n{}", self.process.output_tail()))
     }
 
-    /// Sends a GET request to the admin server, asserts that the status is 200, and parses the body as JSON.
+    /// Sends a GET request to the admin server, asserts that the status is 200, and parses the body
+    /// as JSON.
     pub fn json(&self, path: &str) -> serde_json::Value {
         let (status, body) = self.get(path);
         assert_eq!(status, 200, "GET {path}: {body}");
@@ -170,7 +176,8 @@ impl Sizegate {
         });
     }
 
-    /// Waits until the queued log lines have been written, then returns the standard output and standard error so far.
+    /// Waits until the queued log lines have been written, then returns the standard output and
+    /// standard error so far.
     pub fn log(&self) -> String {
         eventually(HANG_TIMEOUT, "the log's thread is idle", || {
             (!self.process.is_thread_busy("log")).then_some(())
@@ -200,8 +207,9 @@ impl Sizegate {
         assert!(ended.is_some(), "sizegate did not exit: {}", self.log());
     }
 
-    /// Restarts an exited sizegate at the same addresses, and waits until it is ready. This requires [`Builder::file`],
-    /// because a generated config file is deleted together with the old process's directory.
+    /// Restarts an exited sizegate at the same addresses, and waits until it is ready. This
+    /// requires [`Builder::file`], because a generated config file is deleted together with the old
+    /// process's directory.
     pub fn restart(&mut self) {
         self.process = Supervised::spawn(&self.command, &new_dir("proxy"));
         self.wait_until_ready();
@@ -217,7 +225,8 @@ impl Sizegate {
 }
 
 impl Builder {
-    /// Sets the top-level YAML that follows the generated `cluster`, `listener` and `admin` sections.
+    /// Sets the top-level YAML that follows the generated `cluster`, `listener` and `admin`
+    /// sections.
     pub fn yaml(mut self, yaml: &str) -> Self {
         self.yaml = yaml.to_string();
         self
@@ -235,7 +244,8 @@ impl Builder {
         self
     }
 
-    /// Sets the keys of `listener.node_ports` other than `first`, such as `count: 4`. At most six ports are reserved.
+    /// Sets the keys of `listener.node_ports` other than `first`, such as `count: 4`. At most six
+    /// ports are reserved.
     pub fn node_ports(mut self, keys: &str) -> Self {
         keys.clone_into(&mut self.node_ports);
         self
@@ -259,8 +269,8 @@ impl Builder {
         self
     }
 
-    /// Uses an existing config file, given by its path in the repository. Environment variables override its addresses, and
-    /// any YAML that was set on this builder is ignored.
+    /// Uses an existing config file, given by its path in the repository. Environment variables
+    /// override its addresses, and any YAML that was set on this builder is ignored.
     pub fn file(mut self, path: &str) -> Self {
         self.file = Some(super::programs::repo().join(path));
         self
@@ -373,8 +383,8 @@ impl Metrics {
         }
     }
 
-    /// Sums the samples of the metric `name` that have these labels, and returns 0 if there are none. Pass `name` without
-    /// the `sizegate_` prefix.
+    /// Sums the samples of the metric `name` that have these labels, and returns 0 if there are
+    /// none. Pass `name` without the `sizegate_` prefix.
     pub fn sum(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         let name = format!("sizegate_{name}");
         let has = |have: &Vec<(String, String)>| {

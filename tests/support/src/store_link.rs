@@ -1,5 +1,5 @@
-//! A TCP relay between sizegate and a real object store. A test can cut or throttle the link, or make it respond like an
-//! unrelated web server.
+//! A TCP relay between sizegate and a real object store. A test can cut or throttle the link, or
+//! make it respond like an unrelated web server.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -26,11 +26,13 @@ pub enum Condition {
     Down,
     /// Connections stay open, and nothing is forwarded.
     Stalled,
-    /// The link itself responds with this HTTP status line and body, as an unrelated web server would.
+    /// The link itself responds with this HTTP status line and body, as an unrelated web server
+    /// would.
     Responds(&'static str, &'static str),
     /// The link carries this many bytes per second on average, across all connections.
     Throttled(u64),
-    /// The link forwards this many HTTP requests in each second, and answers the others with S3's `SlowDown`.
+    /// The link forwards this many HTTP requests in each second, and answers the others with S3's
+    /// `SlowDown`.
     RateLimited(u32),
 }
 
@@ -132,7 +134,8 @@ impl State {
         }
     }
 
-    /// Counts a request if `data` starts one, and returns whether it exceeds the limit for the current second.
+    /// Counts a request if `data` starts one, and returns whether it exceeds the limit for the
+    /// current second.
     fn exceeds_rate_limit(&self, limit: u32, data: &[u8]) -> bool {
         let methods = ["GET /", "HEAD /", "PUT /", "POST /", "DELETE /"];
         if !methods
@@ -148,8 +151,8 @@ impl State {
         count >= limit
     }
 
-    /// Waits until the link has carried `bytes`. Data from a backlog follows the previous data without a gap, so that the rate
-    /// does not fall when a busy machine wakes this thread late.
+    /// Waits until the link has carried `bytes`. Data from a backlog follows the previous data
+    /// without a gap, so that the rate does not fall when a busy machine wakes this thread late.
     fn wait_for_link(&self, bytes: usize, rate: u64, has_backlog: bool) {
         let now = Instant::now();
         let earliest = now.checked_sub(MAX_CATCH_UP).filter(|_| has_backlog);

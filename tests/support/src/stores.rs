@@ -1,5 +1,5 @@
-//! Runs real object stores: two different S3 servers and Azurite. Tests access them with clients that share
-//! no code with sizegate.
+//! Runs real object stores: two different S3 servers and Azurite. Tests access them with clients
+//! that share no code with sizegate.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -151,8 +151,8 @@ fn port_of(server: Server) -> u16 {
     let mut command = match server {
         Server::Moto => {
             let python = programs::script("install/object-stores.sh", &["moto"]);
-            // Run Moto as a module. Its launcher script hard-codes the path of the checkout that installed it, which may be
-            // another checkout that shares the cache.
+            // Run Moto as a module. Its launcher script hard-codes the path of the checkout that
+            // installed it, which may be another checkout that shares the cache.
             let mut command = Command::new(python);
             command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port_text]);
             command
@@ -253,7 +253,8 @@ impl Bucket {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Starts a [`StoreLink`] to the server. Returns the link, and the configuration that makes sizegate connect through it.
+    /// Starts a [`StoreLink`] to the server. Returns the link, and the configuration that makes
+    /// sizegate connect through it.
     pub fn behind_link(&self) -> (StoreLink, String) {
         let link = StoreLink::start(self.port);
         let address = |port: u16| format!("127.0.0.1:{port}");
@@ -318,8 +319,8 @@ impl Bucket {
     }
 }
 
-/// The S3 client that all tests share, because loading boto3 takes longer than the requests do. The client exits when its
-/// standard input closes, which happens when the test process exits.
+/// The S3 client that all tests share, because loading boto3 takes longer than the requests do. The
+/// client exits when its standard input closes, which happens when the test process exits.
 static CLIENT: Mutex<Option<S3Client>> = Mutex::new(None);
 
 struct S3Client {
@@ -356,8 +357,8 @@ impl S3Client {
     }
 }
 
-/// One test's store: a local folder or an S3 bucket. Its methods bypass sizegate, and take keys relative to
-/// the store's root folder.
+/// One test's store: a local folder or an S3 bucket. Its methods bypass sizegate, and take keys
+/// relative to the store's root folder.
 pub enum Store {
     Folder(PathBuf),
     Bucket(Bucket),

@@ -1,4 +1,5 @@
-//! The building blocks of TCP relays: the accept loop, the two directions of a connection, and Kafka's framing.
+//! The building blocks of TCP relays: the accept loop, the two directions of a connection, and
+//! Kafka's framing.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
@@ -8,12 +9,14 @@ use std::thread;
 use bytes::Bytes;
 use socket2::{Domain, Socket, Type};
 
-/// Listens on a free loopback port until the process ends, and serves each connection on its own thread.
+/// Listens on a free loopback port until the process ends, and serves each connection on its own
+/// thread.
 pub fn listen(serve: impl Fn(&TcpStream) -> io::Result<()> + Send + Sync + 'static) -> SocketAddr {
     listen_while(|| true, serve)
 }
 
-/// Listens like [`listen`], but calls `is_open` whenever a connection arrives, and closes the port if it returns false.
+/// Listens like [`listen`], but calls `is_open` whenever a connection arrives, and closes the port
+/// if it returns false.
 pub fn listen_while(
     is_open: impl Fn() -> bool + Send + 'static,
     serve: impl Fn(&TcpStream) -> io::Result<()> + Send + Sync + 'static,
@@ -30,8 +33,9 @@ pub fn listen_while(
     address
 }
 
-/// Connects to `server`, and runs `requests` and `responses` concurrently. Each function is given the socket to read from
-/// and the socket to write to. Both sockets are shut down as soon as either function returns.
+/// Connects to `server`, and runs `requests` and `responses` concurrently. Each function is given
+/// the socket to read from and the socket to write to. Both sockets are shut down as soon as either
+/// function returns.
 pub fn forward(
     client: &TcpStream,
     server: impl ToSocketAddrs,
@@ -56,7 +60,8 @@ pub fn forward(
     Ok(())
 }
 
-/// Connects to a local server from this loopback address, so that the client appears to be another host.
+/// Connects to a local server from this loopback address, so that the client appears to be another
+/// host.
 pub fn connect_from(source: &str, server: impl ToSocketAddrs) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket

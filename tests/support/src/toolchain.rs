@@ -1,8 +1,10 @@
-//! Checks that a test's tools are installed, and that its suite may use them (`scripts/test/suite.sh`).
+//! Checks that a test's tools are installed, and that its suite may use them
+//! (`scripts/test/suite.sh`).
 
 use crate::LATEST_KAFKA;
 
-/// The environment variable that is set while the Rust-only tests run. These are the tests outside `external` modules.
+/// The environment variable that is set while the Rust-only tests run. These are the tests outside
+/// `external` modules.
 const RUST_ONLY: &str = "RUST_ONLY_TESTS";
 /// The variable that is set while `make test` runs the tests in `tests/core-tests.txt`.
 const CORE: &str = "CORE_TESTS";
@@ -11,12 +13,14 @@ const CORE: &str = "CORE_TESTS";
 pub(crate) const ALTERNATIVES: &str = "The whole suite needs Java, Maven, Python, Node.js, Go and OpenSSL (see CONTRIBUTING.md).\n\
     `make test` needs Rust, Java, Maven, and `script` and `setpriv` from util-linux. `make test-fast` needs no Java or Maven.";
 
-/// Declares that the running test uses `tool`, which is not part of Rust: a JVM, a browser, Python and so on.
+/// Declares that the running test uses `tool`, which is not part of Rust: a JVM, a browser, Python
+/// and so on.
 ///
 /// # Panics
 /// Panics if the test is outside a module named `external`.
 pub fn require(tool: &str) {
-    // The test harness names each test's thread after the test. Other threads have no `::` in their names.
+    // The test harness names each test's thread after the test. Other threads have no `::` in their
+    // names.
     let thread = std::thread::current();
     let test = thread.name().filter(|name| name.contains("::"));
     let is_misplaced = test.is_some_and(|name| !name.split("::").any(|part| part == "external"));
@@ -29,7 +33,8 @@ pub fn require(tool: &str) {
 /// Returns `program` after checking that it is on the `PATH`.
 ///
 /// # Panics
-/// Panics if the program is missing. The message names the program and the test suites that can run without it.
+/// Panics if the program is missing. The message names the program and the test suites that can run
+/// without it.
 pub fn installed(program: &str) -> &str {
     let path = std::env::var_os("PATH").unwrap_or_default();
     assert!(
@@ -50,7 +55,8 @@ pub(crate) fn require_script(name: &str, args: &[&str]) {
         "this test needs {script}, so it must not be listed in tests/core-tests.txt: `make test` uses only the \
          broker and the Java client of Kafka {LATEST_KAFKA}"
     );
-    // Check for `java` here, because the install scripts check their tools only when their cache is empty.
+    // Check for `java` here, because the install scripts check their tools only when their cache is
+    // empty.
     if is_java {
         installed("java");
     }

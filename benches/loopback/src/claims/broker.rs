@@ -1,9 +1,12 @@
-//! A fake broker that responds immediately and stores the batches of [`CLAIMS_TOPIC`] for later fetches.
+//! A fake broker that responds immediately and stores the batches of [`CLAIMS_TOPIC`] for later
+//! fetches.
 //!
-//! sizegate redeems only signed tickets, so the benchmarks must fetch the tickets that sizegate itself wrote. The sink cannot
-//! return them, because it stores nothing. This broker changes only the base offset of each batch that it stores.
+//! sizegate redeems only signed tickets, so the benchmarks must fetch the tickets that sizegate
+//! itself wrote. The sink cannot return them, because it stores nothing. This broker changes only
+//! the base offset of each batch that it stores.
 //!
-//! One thread per connection is enough, because the benchmarks send either a few large requests or one small request at a time.
+//! One thread per connection is enough, because the benchmarks send either a few large requests or
+//! one small request at a time.
 
 use std::collections::HashMap;
 use std::io::{self, Read as _, Write as _};
@@ -112,7 +115,8 @@ fn serve(mut stream: TcpStream, port: u16, logs: &Logs) -> io::Result<()> {
     }
 }
 
-/// Returns the response frame, or `None` if the request is unsupported. The frame is empty for a request with `acks=0`.
+/// Returns the response frame, or `None` if the request is unsupported. The frame is empty for a
+/// request with `acks=0`.
 fn answer(request: Bytes, port: u16, logs: &Logs) -> Option<Vec<u8>> {
     let key = i16::from_be_bytes(request.get(..2)?.try_into().ok()?);
     let version = i16::from_be_bytes(request.get(2..4)?.try_into().ok()?);
@@ -185,7 +189,8 @@ fn produce(asked: ProduceRequest, version: i16, logs: &Logs) -> ProduceResponse 
     ProduceResponse::default().with_responses(topics.collect())
 }
 
-/// Returns each partition's batches from the fetch offset up to `partition_max_bytes`. The first batch may exceed that limit.
+/// Returns each partition's batches from the fetch offset up to `partition_max_bytes`. The first
+/// batch may exceed that limit.
 fn fetch(asked: &FetchRequest, logs: &Logs) -> FetchResponse {
     let logs = logs.lock().unwrap_or_else(PoisonError::into_inner);
     let topics = asked.topics.iter().map(|topic| {

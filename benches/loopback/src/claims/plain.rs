@@ -1,11 +1,12 @@
-//! Provides the baseline: a separate process that puts and gets objects with the library that sizegate uses, and does
-//! nothing else.
+//! Provides the baseline: a separate process that puts and gets objects with the library that
+//! sizegate uses, and does nothing else.
 //!
-//! In *bare* mode, it writes objects from memory, or reads and discards them. *Whole* mode adds the work that every claim
-//! check needs: it receives or sends each value on a client's socket, and computes the value's SHA-256.
+//! In *bare* mode, it writes objects from memory, or reads and discards them. *Whole* mode adds the
+//! work that every claim check needs: it receives or sends each value on a client's socket, and
+//! computes the value's SHA-256.
 //!
-//! The library has the same settings as in sizegate. Files are written under a temporary name, synced and renamed. S3
-//! requests have SHA-256 checksums and are not retried.
+//! The library has the same settings as in sizegate. Files are written under a temporary name,
+//! synced and renamed. S3 requests have SHA-256 checksums and are not retried.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::sync::Arc;
@@ -38,8 +39,8 @@ pub enum Way {
     Get,
 }
 
-/// The amount of work that the baseline does. `Bare` only accesses the store. `Whole` also transfers each value over a client
-/// socket and computes its SHA-256.
+/// The amount of work that the baseline does. `Bare` only accesses the store. `Whole` also
+/// transfers each value over a client socket and computes its SHA-256.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum How {
     Bare,
@@ -101,7 +102,8 @@ pub fn open(store: &str) -> io::Result<Arc<dyn ObjectStore>> {
     Ok(Arc::new(bucket.build()?))
 }
 
-/// Runs the baseline: prints its port, waits for a line on standard input, transfers the objects and prints the time used.
+/// Runs the baseline: prints its port, waits for a line on standard input, transfers the objects
+/// and prints the time used.
 pub fn run(args: &PlainArgs) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -242,8 +244,8 @@ async fn put_theirs(
     Ok(())
 }
 
-/// Reads objects until none are left, and sends each to `client` if there is one. Concurrent calls share the counter `next`, so
-/// each object is read once.
+/// Reads objects until none are left, and sends each to `client` if there is one. Concurrent calls
+/// share the counter `next`, so each object is read once.
 async fn get(
     store: &dyn ObjectStore,
     args: &PlainArgs,
@@ -264,7 +266,8 @@ async fn get(
     Ok(())
 }
 
-/// Computes a value's SHA-256 on a blocking thread. Hashing takes milliseconds, which would stall the runtime's only thread.
+/// Computes a value's SHA-256 on a blocking thread. Hashing takes milliseconds, which would stall
+/// the runtime's only thread.
 async fn digested(value: Bytes) -> io::Result<Bytes> {
     let digested = tokio::task::spawn_blocking(move || {
         std::hint::black_box(Sha256::digest(&value));

@@ -1,5 +1,5 @@
-//! Answers the sink's requests other than Produce. These include the requests with which a proxy's control plane learns a
-//! topic's limits.
+//! Answers the sink's requests other than Produce. These include the requests with which a proxy's
+//! control plane learns a topic's limits.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
@@ -34,7 +34,8 @@ const SPOKEN: [(ApiKey, i16, i16); 5] = [
     (ApiKey::DescribeConfigs, 1, 4),
 ];
 
-/// The configs that a proxy may request. Each has its topic-level name, its broker-level name and Kafka's default value.
+/// The configs that a proxy may request. Each has its topic-level name, its broker-level name and
+/// Kafka's default value.
 const CONFIGS: [(&str, &str, &str); 4] = [
     ("max.message.bytes", "message.max.bytes", "1048588"),
     ("segment.bytes", "log.segment.bytes", "1073741824"),
@@ -56,8 +57,8 @@ const UNSUPPORTED_VERSION: i16 = 35;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const UNKNOWN_TOPIC_ID: i16 = 100;
 
-/// Handles a request without its length prefix, and appends the response to `out`. Returns `None` if the request is
-/// unsupported, in which case the connection must be closed.
+/// Handles a request without its length prefix, and appends the response to `out`. Returns `None`
+/// if the request is unsupported, in which case the connection must be closed.
 pub fn response(request: &[u8], port: u16, out: &mut Vec<u8>) -> Option<()> {
     let key = i16::from_be_bytes(request.get(..2)?.try_into().ok()?);
     let version = i16::from_be_bytes(request.get(2..4)?.try_into().ok()?);
@@ -205,7 +206,8 @@ fn describe_configs(request: DescribeConfigsRequest) -> DescribeConfigsResponse 
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-/// Describes a config that has not been set. As in Kafka, the only synonym of such a config is the broker's default.
+/// Describes a config that has not been set. As in Kafka, the only synonym of such a config is the
+/// broker's default.
 fn config(
     name: &'static str,
     broker_key: &'static str,

@@ -1,6 +1,8 @@
-//! Answers Fetch requests with `partition_max_bytes` of records for each partition, in batches of `min_bytes`.
+//! Answers Fetch requests with `partition_max_bytes` of records for each partition, in batches of
+//! `min_bytes`.
 //!
-//! The response body is built once for each shape of request and cached. Only the correlation id changes.
+//! The response body is built once for each shape of request and cached. Only the correlation id
+//! changes.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

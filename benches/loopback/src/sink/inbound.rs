@@ -1,4 +1,5 @@
-//! Processes one connection's input: splits it into frames, discards their records and appends the responses.
+//! Processes one connection's input: splits it into frames, discards their records and appends the
+//! responses.
 
 use super::control;
 use super::produce::{self, Step};
@@ -6,7 +7,8 @@ use super::produce::{self, Step};
 /// The maximum number of bytes buffered for one request, excluding its records.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// The number of bytes buffered per parsing step. This is enough for all fields that precede a Produce request's records.
+/// The number of bytes buffered per parsing step. This is enough for all fields that precede a
+/// Produce request's records.
 const LOOK_BYTES: usize = 256;
 
 const PREFIX_BYTES: usize = 4;
@@ -49,7 +51,8 @@ impl Inbound {
         self.requests
     }
 
-    /// Consumes received bytes, and appends responses to `out`. `port` is the port that Metadata responses advertise.
+    /// Consumes received bytes, and appends responses to `out`. `port` is the port that Metadata
+    /// responses advertise.
     pub fn feed(&mut self, mut chunk: &[u8], port: u16, out: &mut Vec<u8>) -> Result<(), Unspoken> {
         while !chunk.is_empty() {
             if self.left == 0 {
@@ -93,8 +96,8 @@ impl Inbound {
 
     /// Parses the buffered bytes, and responds if the request is complete.
     ///
-    /// If parsing reaches a `records` field, the bytes from there on are removed from the buffer. Returns their number, so that
-    /// the caller can process them again.
+    /// If parsing reaches a `records` field, the bytes from there on are removed from the buffer.
+    /// Returns their number, so that the caller can process them again.
     fn step(&mut self, port: u16, out: &mut Vec<u8>) -> Result<usize, Unspoken> {
         let mut back = 0;
         loop {

@@ -1,14 +1,16 @@
 //! Parses a Produce request incrementally and writes its response, without buffering its records.
 //!
-//! The caller buffers the request *without* its records, which leaves about 100 bytes. At each `records` field, the parser
-//! tells the caller how many bytes to discard. Parsing then restarts from the beginning, which is cheap for so few bytes.
+//! The caller buffers the request *without* its records, which leaves about 100 bytes. At each
+//! `records` field, the parser tells the caller how many bytes to discard. Parsing then restarts
+//! from the beginning, which is cheap for so few bytes.
 
 /// The caller's next step.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// More bytes are needed.
     More,
-    /// A `records` field starts at position `at`. The caller must discard its `bytes` bytes, and then call again.
+    /// A `records` field starts at position `at`. The caller must discard its `bytes` bytes, and
+    /// then call again.
     Records {
         /// The position in the buffered bytes.
         at: usize,
@@ -21,9 +23,11 @@ pub enum Step {
     Wrong,
 }
 
-/// Parses the partial request in `kept`. If the request is complete, appends the response frame to `out`.
+/// Parses the partial request in `kept`. If the request is complete, appends the response frame to
+/// `out`.
 ///
-/// `kept` has no length prefix, and the records of its first `skipped` partitions have already been removed.
+/// `kept` has no length prefix, and the records of its first `skipped` partitions have already been
+/// removed.
 pub fn walk(kept: &[u8], skipped: usize, out: &mut Vec<u8>) -> Step {
     let start = out.len();
     let mut walk = Walk {
@@ -47,7 +51,8 @@ pub fn walk(kept: &[u8], skipped: usize, out: &mut Vec<u8>) -> Step {
 struct Walk<'a> {
     kept: &'a [u8],
     position: usize,
-    /// The number of `records` fields after `position` from which the caller has already removed the records.
+    /// The number of `records` fields after `position` from which the caller has already removed
+    /// the records.
     skipped: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Combines the verdict with the changes that let the record pass, and summarises both for a terminal.
+//! Combines the verdict with the changes that let the record pass, and summarises both for a
+//! terminal.
 
 use serde::Serialize;
 use sizegate_config::Mode;
@@ -26,7 +27,8 @@ pub struct Answer {
     pub topic: String,
     /// The name of the rule that applies to the topic.
     pub rule: Option<String>,
-    /// The matching rules that name clients by something that the question does not give. The explanation ignores them.
+    /// The matching rules that name clients by something that the question does not give. The
+    /// explanation ignores them.
     pub rules_for_some_clients: Vec<String>,
     /// The action taken above a limit; always `observe` in observe mode.
     pub action: Action,
@@ -34,7 +36,8 @@ pub struct Answer {
     pub limits: Vec<GateLimit>,
     /// The record's sizes, as each party measures them.
     pub record: Option<EstimatedRecord>,
-    /// The record's sizes with a ticket in place of its value; `None` if the value is not offloaded.
+    /// The record's sizes with a ticket in place of its value; `None` if the value is not
+    /// offloaded.
     pub after_offload: Option<EstimatedRecord>,
     /// The number of records in the batch whose values are offloaded; `None` if there are none.
     pub offloaded_records: Option<u32>,
@@ -197,8 +200,8 @@ pub fn answer_during(
 }
 
 impl Answer {
-    /// Renders the verdict and the changes within 80 columns. A question without sizes has neither, so its summary is the
-    /// table of limits.
+    /// Renders the verdict and the changes within 80 columns. A question without sizes has neither,
+    /// so its summary is the table of limits.
     pub fn summary(&self) -> String {
         if self.record.is_none() {
             return self.details();

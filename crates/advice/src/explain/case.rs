@@ -1,4 +1,5 @@
-//! Resolves a question against the configuration and the cluster: the client's rule, the topic's policy and its learned limits.
+//! Resolves a question against the configuration and the cluster: the client's rule, the topic's
+//! policy and its learned limits.
 
 use sizegate_config::Rule;
 
@@ -22,8 +23,8 @@ pub(super) struct Case<'a> {
     pub rule: Option<&'a Rule>,
     pub policy: TopicPolicy,
     pub is_side_compacted: bool,
-    /// The destination of large values, if the rule offloads. If the placement is limited and does not allow
-    /// this record, `policy.offload` is `None`.
+    /// The destination of large values, if the rule offloads. If the placement is limited and does
+    /// not allow this record, `policy.offload` is `None`.
     pub placement: Option<Placement>,
     /// The topic's own limit at the broker.
     pub own: Option<LearnedBatchLimit>,
@@ -126,7 +127,8 @@ impl<'a> Case<'a> {
             .producer
             .idempotent
             .unwrap_or(match self.question.framework() {
-                // Connect's workers turn idempotence off, and the schema history's `acks=1` does too.
+                // Connect's workers turn idempotence off, and the schema history's `acks=1` does
+                // too.
                 Some(
                     Framework::Connect
                     | Framework::MirrorMaker
@@ -146,7 +148,8 @@ impl<'a> Case<'a> {
         self.topic.as_ref()?.settings.compacts()
     }
 
-    /// Returns the text that a diverted record leaves behind. Without a cluster, the topic is assumed not to be compacted.
+    /// Returns the text that a diverted record leaves behind. Without a cluster, the topic is
+    /// assumed not to be compacted.
     pub(super) fn placeholder(&self) -> Option<&str> {
         let may_be_compacted = self
             .is_compacted()

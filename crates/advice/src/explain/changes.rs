@@ -1,7 +1,9 @@
-//! Generates all of `explain`'s advice: each obstacle has a [`Cure`], and a [`Plan`] turns cures into changes to paste.
+//! Generates all of `explain`'s advice: each obstacle has a [`Cure`], and a [`Plan`] turns cures
+//! into changes to paste.
 //!
-//! `draft` applies cures to a copy of the settings until the record passes. A pasted error has no settings, so its cure
-//! goes straight into a plan. `plan` writes the changes, and `producer` those for each client.
+//! `draft` applies cures to a copy of the settings until the record passes. A pasted error has no
+//! settings, so its cure goes straight into a plan. `plan` writes the changes, and `producer` those
+//! for each client.
 //!
 //! Invariant: a raised value exceeds both the record's size and the limit that it replaces.
 
@@ -17,14 +19,15 @@ use sizegate_protocol::vocabulary::{
 pub(super) use self::plan::Plan;
 use super::memory::Ceiling;
 
-/// The allowance for the rest of a request: a different client id, a transactional id, or batches of other partitions.
+/// The allowance for the rest of a request: a different client id, a transactional id, or batches
+/// of other partitions.
 pub(super) const REQUEST_MARGIN_BYTES: u64 = 1024;
 
 /// One change to make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Change {
-    /// The place of the change: `brokers`, `topic`, `source_topic`, `config`, `rule`, `new_rule`, `rule_copy`, `family`,
-    /// `member_producer`, `producer`, `members` or `consumer`.
+    /// The place of the change: `brokers`, `topic`, `source_topic`, `config`, `rule`, `new_rule`,
+    /// `rule_copy`, `family`, `member_producer`, `producer`, `members` or `consumer`.
     pub kind: &'static str,
     /// The topic, the rule, or the `main` of the family.
     pub name: Option<String>,
@@ -72,8 +75,8 @@ labelled! {
     }
 }
 
-/// A setting to raise. The order is that of the changes: a rule bounds the changes of its topics, and the producer sends the
-/// record only when every other party is ready.
+/// A setting to raise. The order is that of the changes: a rule bounds the changes of its topics,
+/// and the producer sends the record only when every other party is ready.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     /// A setting in the brokers' `server.properties`.
@@ -103,8 +106,9 @@ pub(super) enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RuleKey {
     Limit(Gate),
-    /// The removal of a limit that a dead-letter topic shares with its main topic, regardless of the record's size. A limit
-    /// of its own would get no headroom, and would refuse dead letters once the main topic's limit is raised.
+    /// The removal of a limit that a dead-letter topic shares with its main topic, regardless of
+    /// the record's size. A limit of its own would get no headroom, and would refuse dead letters
+    /// once the main topic's limit is raised.
     NoLimit(Gate),
     /// `offload.max_bytes`
     OffloadMaximum,
@@ -131,7 +135,8 @@ impl Cure {
     pub(super) fn of_limit(limit: &Limit, topic: &str, size_bytes: u64, wire_bytes: u64) -> Self {
         let gate = limit.gate;
         let name = limit.name.as_deref().unwrap_or(LIMITS);
-        // A limit of the `limits` section is overridden in a rule, so that it still applies to the other topics.
+        // A limit of the `limits` section is overridden in a rule, so that it still applies to the
+        // other topics.
         let in_rule = |rule: &str, topic: &str| match rule {
             LIMITS => Target::RuleFor(topic.to_owned(), RuleKey::Limit(gate)),
             _ => Target::Rule(rule.to_owned(), RuleKey::Limit(gate)),
@@ -170,9 +175,11 @@ impl Cure {
         )
     }
 
-    /// Returns the cure for a batch whose records, of `record_bytes` each, exceed a limit only together.
+    /// Returns the cure for a batch whose records, of `record_bytes` each, exceed a limit only
+    /// together.
     pub(super) fn of_total(limit_bytes: u64, record_bytes: u64) -> Self {
-        // Some clients have one limit for batches and records, so it must hold one record in a batch.
+        // Some clients have one limit for batches and records, so it must hold one record in a
+        // batch.
         let bytes = limit_bytes
             .saturating_sub(limit_bytes / 10)
             .max(record_bytes.saturating_add(65));

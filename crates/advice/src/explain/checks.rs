@@ -17,11 +17,13 @@ use sizegate_policy::facts::TopicFacts;
 use sizegate_policy::lifetime::Placement;
 use sizegate_policy::settings::Setting;
 
-/// The default of librdkafka's `receive.message.max.bytes`. It is a hard limit: a larger response closes the connection.
+/// The default of librdkafka's `receive.message.max.bytes`. It is a hard limit: a larger response
+/// closes the connection.
 pub const LIBRDKAFKA_RECEIVE_BYTES: u64 = 100_000_000;
 /// The Java consumer's default `max.partition.fetch.bytes`, a soft limit.
 const MAX_PARTITION_FETCH_BYTES: u64 = 1_048_576;
-/// The smallest Fetch response without its batch: header, topic id and partition fields (`FetchResponse.json`, v16).
+/// The smallest Fetch response without its batch: header, topic id and partition fields
+/// (`FetchResponse.json`, v16).
 const MIN_ENVELOPE_BYTES: u64 = 70;
 
 labelled! {
@@ -47,7 +49,8 @@ labelled! {
         Refuses = "refuses",
         /// The size exceeds the limit, but the violation is only counted and logged.
         Observes = "observes",
-        /// The size exceeds the limit, so the value goes to the object store and a ticket replaces it.
+        /// The size exceeds the limit, so the value goes to the object store and a ticket replaces
+        /// it.
         Offloads = "offloads",
         /// The result depends on details that are unknown until the record is sent.
         MayRefuse = "may refuse",
@@ -145,8 +148,9 @@ impl Row {
         self.cured_by(Cure::Raise(target, size_bytes))
     }
 
-    /// Marks a limit on a whole batch. If one record is within it, smaller batches are a cure, and so is
-    /// [`Row::raise`]. [`Needs`](sizegate_policy::libraries::large_values::Needs) chooses between them.
+    /// Marks a limit on a whole batch. If one record is within it, smaller batches are a cure, and
+    /// so is [`Row::raise`]. [`Needs`](sizegate_policy::libraries::large_values::Needs) chooses
+    /// between them.
     pub(super) fn of_total(mut self, record: &EstimatedRecord, gate: Gate) -> Self {
         self.gate = Some(gate);
         let overhead_bytes = record.request_bytes.saturating_sub(record.batch_bytes);
@@ -203,7 +207,8 @@ impl Prediction {
         self.with(outcome).next().is_some()
     }
 
-    /// Returns the checks that refuse the record on its way to the topic, followed by those that may.
+    /// Returns the checks that refuse the record on its way to the topic, followed by those that
+    /// may.
     pub(super) fn obstacles(&self) -> impl Iterator<Item = &Row> {
         let rows = self.with(Refuses).chain(self.with(MayRefuse));
         rows.filter(|row| row.check.by != Party::Consumer)
@@ -324,7 +329,8 @@ pub(super) const fn compare(size: u64, limit: u64, spread_bytes: u64) -> CheckOu
     }
 }
 
-/// Compares the whole request with a limit. If the client id is given, the size of a request with only this batch is exact.
+/// Compares the whole request with a limit. If the client id is given, the size of a request with
+/// only this batch is exact.
 pub(super) fn compare_request(
     question: &Question,
     record: &EstimatedRecord,
@@ -399,7 +405,8 @@ fn broker_rows(case: &Case<'_>, record: &EstimatedRecord) -> Vec<Row> {
         let mut stored = message(bytes, Gate::Uncompressed);
         let mut label = "uncompressed";
         if codec != Codec::None {
-            // Incompressible data grows slightly: gzip adds about 300 bytes to 1 MiB of random data.
+            // Incompressible data grows slightly: gzip adds about 300 bytes to 1 MiB of random
+            // data.
             let max_bytes = bytes.saturating_add(bytes / 1000).saturating_add(64);
             stored = message(max_bytes, Gate::Uncompressed)
                 .noting("an upper bound for the batch in the topic's codec");

@@ -1,7 +1,7 @@
 //! Models the size check that each client library makes before it sends.
 //!
-//! The `explain_clients` tests compare the models with the real libraries, at the limit and one byte above, except for
-//! kafka-go and the OpenTelemetry Collector.
+//! The `explain_clients` tests compare the models with the real libraries, at the limit and one
+//! byte above, except for kafka-go and the OpenTelemetry Collector.
 
 mod profiles;
 
@@ -22,8 +22,8 @@ const ALIASES: [(&str, &str); 8] = [
     ("mirrormaker-2", "mirrormaker2"),
 ];
 
-/// Returns the label of the library or framework that has this name. The name may also be a software name as the log
-/// shows it, with or without a version.
+/// Returns the label of the library or framework that has this name. The name may also be a
+/// software name as the log shows it, with or without a version.
 pub(super) fn label_of(name: &str) -> Option<&'static str> {
     let name = name.trim().to_ascii_lowercase().replace(' ', "-");
     let alias = ALIASES.iter().find(|(alias, _)| *alias == name);
@@ -42,7 +42,8 @@ pub(super) fn library_of(client_id: &str, software: Option<&str>) -> Option<Libr
     )
 }
 
-/// Returns the framework or log shipper that a client id shows, unless the client's software contradicts it.
+/// Returns the framework or log shipper that a client id shows, unless the client's software
+/// contradicts it.
 pub(super) fn program_of(client_id: &str, software: Option<&str>) -> Option<&'static str> {
     let library = library_of(client_id, software);
     // Replicas often append a number or a host name to the id.
@@ -78,7 +79,8 @@ pub(super) fn client_limit(question: &Question, record: &EstimatedRecord) -> Opt
         .saturating_add(record.value_bytes.unwrap_or(0));
     let encoded = content.saturating_add(record.encoded_headers_bytes);
     let mut spread_bytes = record.spread_bytes;
-    // 36 bytes bound a record's overhead: five 32-bit varints, one 64-bit varint and the attributes.
+    // 36 bytes bound a record's overhead: five 32-bit varints, one 64-bit varint and the
+    // attributes.
     let (size_bytes, note) = match question.library() {
         Library::Java | Library::KafkaPython | Library::Aiokafka => (
             record.estimate_bytes,
@@ -99,7 +101,8 @@ pub(super) fn client_limit(question: &Question, record: &EstimatedRecord) -> Opt
             "one record's key, value and headers plus 36 bytes and 10 bytes per header, before compression",
         ),
         Library::FranzGo | Library::OtelCollector => {
-            // The length prefix takes four bytes, or as little as one once the library knows the broker's version.
+            // The length prefix takes four bytes, or as little as one once the library knows the
+            // broker's version.
             spread_bytes = spread_bytes.saturating_add(3);
             (
                 record.single_batch_bytes.saturating_add(4),
@@ -119,7 +122,8 @@ pub(super) fn client_limit(question: &Question, record: &EstimatedRecord) -> Opt
     })
 }
 
-/// Returns the default `buffer.memory` of a Java producer, which it checks after `max.request.size`.
+/// Returns the default `buffer.memory` of a Java producer, which it checks after
+/// `max.request.size`.
 pub(super) fn buffer_bytes(question: &Question) -> Option<u64> {
     let own = question
         .framework()
@@ -144,8 +148,9 @@ const fn request_defaults(library: Library) -> (i16, &'static str) {
     }
 }
 
-/// Returns the overhead of a Produce request with one batch (`ProduceRequest.json`, `RequestHeader.json`). The length
-/// prefix is excluded, because `frame_bytes` and `socket.request.max.bytes` exclude it.
+/// Returns the overhead of a Produce request with one batch (`ProduceRequest.json`,
+/// `RequestHeader.json`). The length prefix is excluded, because `frame_bytes` and
+/// `socket.request.max.bytes` exclude it.
 pub(super) fn request_overhead_bytes(
     library: Library,
     client_id: Option<&str>,
@@ -170,7 +175,8 @@ pub(super) fn request_overhead_bytes(
         ),
         _ => (2 + 2 + 4 + 4, topic_bytes.saturating_add(2)),
     };
-    // Partition count, partition index, batch length, and the tagged fields of the partition, topic and request.
+    // Partition count, partition index, batch length, and the tagged fields of the partition, topic
+    // and request.
     let partition_fields = if is_flexible {
         unsigned_varint_bytes(batch_bytes.saturating_add(1)).saturating_add(1 + 4 + 3)
     } else {

@@ -1,7 +1,8 @@
-//! Diagnoses a pasted error message without a cluster: who refused the record, why, and what to change.
+//! Diagnoses a pasted error message without a cluster: who refused the record, why, and what to
+//! change.
 //!
-//! `reader` looks the message up in `table`, `question` derives the record's sizes, and `causes` lists what can produce it.
-//! `follow_up` then checks those sizes against all limits.
+//! `reader` looks the message up in `table`, `question` derives the record's sizes, and `causes`
+//! lists what can produce it. `follow_up` then checks those sizes against all limits.
 //!
 //! Invariant: a party is named only if no other party produces the same message.
 
@@ -62,9 +63,11 @@ pub const NOT_RECOGNISED: &str =
 /// The meaning of an error message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Diagnosis {
-    /// A sentence or two on who refused the record. For an ambiguous message, it says how to tell the causes apart.
+    /// A sentence or two on who refused the record. For an ambiguous message, it says how to tell
+    /// the causes apart.
     pub verdict: String,
-    /// The change to the producer that stops it from losing valid records too, if the refusal recommends one.
+    /// The change to the producer that stops it from losing valid records too, if the refusal
+    /// recommends one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub producer_remedy: Option<String>,
     /// The party; `None` if the message is ambiguous or reports no refusal.
@@ -82,7 +85,8 @@ pub struct Diagnosis {
     /// The user's fields that contradict the message or the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mistakes: Vec<Mistake>,
-    /// Whether `question` describes a record that [`answer`](super::answer) can check against all limits.
+    /// Whether `question` describes a record that [`answer`](super::answer) can check against all
+    /// limits.
     pub is_answerable: bool,
     /// The message is sizegate's own, but ends before its fields.
     #[serde(skip)]
@@ -125,8 +129,8 @@ pub struct Cause {
     pub change: Option<Change>,
 }
 
-/// Diagnoses an error message, stack trace or log excerpt. The fields of `given` override those in the text. Returns `None`
-/// if the text has no known size error.
+/// Diagnoses an error message, stack trace or log excerpt. The fields of `given` override those in
+/// the text. Returns `None` if the text has no known size error.
 pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     let found = reader::find(text, &given.topic)?;
     let question = question::derive(&found, given);
@@ -181,7 +185,8 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     })
 }
 
-/// Returns the advice to divert, if sizegate's own message gives it or a log shipper's batch may have been refused.
+/// Returns the advice to divert, if sizegate's own message gives it or a log shipper's batch may
+/// have been refused.
 fn safest(found: &Found, question: &Question) -> Option<String> {
     const RULE: &str = "the topic's rule";
     if found.notes(Note::Divertible) {
@@ -275,14 +280,15 @@ fn verdict(found: &Found, party: Option<By>) -> String {
 }
 
 impl Diagnosis {
-    /// Returns whether the message is ambiguous or cut off, and sizegate's list of refusals may have the cause.
+    /// Returns whether the message is ambiguous or cut off, and sizegate's list of refusals may
+    /// have the cause.
     pub fn may_be_logged(&self) -> bool {
         let is_ours = |cause: &Cause| cause.by == By::Sizegate;
         self.is_cut || self.causes.iter().any(is_ours) && !self.causes.iter().all(is_ours)
     }
 
-    /// Returns whether a client with this id and software uses the library that wrote the message; `None` if either library
-    /// is unknown.
+    /// Returns whether a client with this id and software uses the library that wrote the message;
+    /// `None` if either library is unknown.
     pub fn is_from(&self, client_id: &str, software: Option<&str>) -> Option<bool> {
         if self.libraries.is_empty() {
             return None;

@@ -1,4 +1,5 @@
-//! Advises `action: divert` where it keeps a producer's other records without a change to a limit or to the producer.
+//! Advises `action: divert` where it keeps a producer's other records without a change to a limit
+//! or to the producer.
 
 use sizegate_config::Decode;
 use sizegate_protocol::vocabulary::Gate;
@@ -8,7 +9,8 @@ use super::checks::{Party, Prediction};
 use sizegate_policy::Library;
 use sizegate_policy::refusal::{PLACEHOLDER_CONDITION, UNTIL_REDRIVEN, is_diverting_advisable};
 
-/// The condition of every statement about diverting. sizegate never diverts from a transaction, and an error rarely reveals one.
+/// The condition of every statement about diverting. sizegate never diverts from a transaction, and
+/// an error rarely reveals one.
 pub(super) const NO_TRANSACTIONS: &str = "unless the producer uses transactions";
 
 /// Returns the advice for a predicted refusal, if diverting would prevent it.

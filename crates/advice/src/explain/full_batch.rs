@@ -18,7 +18,8 @@ pub(super) struct FullBatch {
 }
 
 impl FullBatch {
-    /// Checks the full batch of a producer with this limit. Returns `None` if the limit does not size its batches.
+    /// Checks the full batch of a producer with this limit. Returns `None` if the limit does not
+    /// size its batches.
     pub(super) fn of(case: &Case<'_>, bytes: u64) -> Option<Self> {
         case.needs().rule?;
         let prediction = predict_small_records(case, bytes);
@@ -108,11 +109,12 @@ fn predict_small_records(case: &Case<'_>, bytes: u64) -> Prediction {
     })
 }
 
-/// Predicts the outcome for a producer whose batch was too large in total although its topic offloads. Returns `None` in any
-/// other case.
+/// Predicts the outcome for a producer whose batch was too large in total although its topic
+/// offloads. Returns `None` in any other case.
 ///
-/// An error does not give the size of each record. It does prove that offloading could not save the batch, so the prediction
-/// is for small records: a full batch if the producer's limit sizes it, and otherwise one of the refused size.
+/// An error does not give the size of each record. It does prove that offloading could not save the
+/// batch, so the prediction is for small records: a full batch if the producer's limit sizes it,
+/// and otherwise one of the refused size.
 pub(super) fn predict_refused_batch(case: &Case<'_>) -> Option<Prediction> {
     case.policy.offload.as_ref()?;
     let producer = &case.question.producer;

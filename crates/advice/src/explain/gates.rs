@@ -1,6 +1,8 @@
-//! Predicts sizegate's verdict by passing the record's sizes to the functions with which the proxy decides.
+//! Predicts sizegate's verdict by passing the record's sizes to the functions with which the proxy
+//! decides.
 //!
-//! The steps follow the proxy's phases: the frame, the gates, diverting or offloading, and the broker's request limit.
+//! The steps follow the proxy's phases: the frame, the gates, diverting or offloading, and the
+//! broker's request limit.
 
 use sizegate_protocol::inspect::{SizeViolation, ratio_bytes, safe_alone_bytes};
 use sizegate_protocol::text::grouped;
@@ -37,7 +39,8 @@ pub(super) fn predict(case: &Case<'_>, prediction: &mut Prediction) {
     let mut observed = limit_rows(&inheriting, &record);
     let mut unchanged = case.with_policy(case.policy.clone());
     if case.policy.offload.is_some() && case.policy.action != Action::Observe {
-        // The inherited limits decide what is offloaded. If that cannot meet them, the batch stays unchanged if it may.
+        // The inherited limits decide what is offloaded. If that cannot meet them, the batch stays
+        // unchanged if it may.
         inheriting.policy.action = case.policy.action;
         inheriting.policy.offload = case.policy.offload.clone();
         predict_under(&inheriting, prediction);
@@ -127,8 +130,8 @@ fn predict_under(case: &Case<'_>, prediction: &mut Prediction) {
     prediction.rows.extend(rows);
 }
 
-/// Returns a batch's violations, in the order in which the proxy looks for them. `value_bytes` is the value limit or the offload
-/// threshold.
+/// Returns a batch's violations, in the order in which the proxy looks for them. `value_bytes` is
+/// the value limit or the offload threshold.
 fn violations(
     case: &Case<'_>,
     record: &EstimatedRecord,
@@ -248,7 +251,8 @@ fn rows(case: &Case<'_>, record: &EstimatedRecord, found: &[Violation]) -> Vec<R
         let allowed = rule.allowed_list();
         row.check.note = format!("above this size, the codec must be one of: {allowed}");
         row.cure = record.codec.map(|_| Cure::Codec(rule.proposed()));
-        // Only the record's content shows whether it is incompressible, unless it has already been compressed well.
+        // Only the record's content shows whether it is incompressible, unless it has already been
+        // compressed well.
         let may_be_exempt =
             rule.unless_incompressible && record.batch_bytes > record.uncompressed_bytes / 4;
         if row.is(Refuses) && may_be_exempt && rule.fastest().is_some() {
@@ -325,7 +329,8 @@ fn too_large_to_open(case: &Case<'_>, record: &EstimatedRecord) -> Option<(u64, 
         .then_some((max_bytes, Cure::Memory(Ceiling::Rewriting, bytes)))
 }
 
-/// Offloads values and checks the result, or checks the unchanged batch if nothing can be offloaded.
+/// Offloads values and checks the result, or checks the unchanged batch if nothing can be
+/// offloaded.
 fn offload(case: &Case<'_>, prediction: &mut Prediction, mut rows: Vec<Row>) -> Vec<Row> {
     let record = prediction.record;
     if let Some((max_bytes, cure)) = too_large_to_open(case, &record) {
@@ -356,7 +361,8 @@ fn offload(case: &Case<'_>, prediction: &mut Prediction, mut rows: Vec<Row>) -> 
         rows.iter()
             .any(|row| row.gate == Some(gate) && row.is(Refuses))
     };
-    // Decoding stops at whichever limit the codec reveals first, and a batch above the ratio is not offloaded.
+    // Decoding stops at whichever limit the codec reveals first, and a batch above the ratio is not
+    // offloaded.
     let may_stop = is_over(Gate::Ratio) && !is_over(Gate::Batch);
     rows.retain(|row| remaining.iter().all(|other| other.gate != row.gate));
     for row in &mut rows {
@@ -377,7 +383,8 @@ fn offload(case: &Case<'_>, prediction: &mut Prediction, mut rows: Vec<Row>) -> 
 fn divert(case: &Case<'_>, prediction: &mut Prediction, rows: &mut Vec<Row>) {
     let record = prediction.record;
     let side = case.policy.side_topic.as_deref().unwrap_or_default();
-    // A topic that stores batches uncompressed has no room for a record that fits only when it is compressed.
+    // A topic that stores batches uncompressed has no room for a record that fits only when it is
+    // compressed.
     let is_stored_plain =
         case.topic.as_ref().and_then(TopicFacts::stored_codec) == Some(Codec::None);
     let own = case.own.and_then(|own| case.policy.learned_limit(own));

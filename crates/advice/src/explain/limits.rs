@@ -32,7 +32,8 @@ labelled! {
 pub struct GateLimit {
     /// The gate.
     pub gate: Gate,
-    /// The limit in bytes, or the ratio for the `ratio` gate; `None` if there is no limit or it is unknown.
+    /// The limit in bytes, or the ratio for the `ratio` gate; `None` if there is no limit or it is
+    /// unknown.
     pub limit_bytes: Option<u64>,
     /// The source of the limit.
     pub source: Option<LimitSource>,
@@ -84,7 +85,8 @@ pub struct Candidate {
     pub role: CandidateRole,
 }
 
-/// Returns the limits in force. The batch and frame gates are always listed, the others only if they are configured.
+/// Returns the limits in force. The batch and frame gates are always listed, the others only if
+/// they are configured.
 pub(super) fn in_force(case: &Case<'_>, is_offloaded: bool) -> Vec<GateLimit> {
     // The brokers' limit applies to the request after offloading.
     let socket_bytes = if is_offloaded {
@@ -237,8 +239,8 @@ pub(super) fn setting_name(limit: &Limit) -> String {
     }
 }
 
-/// Describes the batch gate: the smallest of the configured limit, the topic's own limit and the limits derived from
-/// its family.
+/// Describes the batch gate: the smallest of the configured limit, the topic's own limit and the
+/// limits derived from its family.
 fn batch_limit(case: &Case<'_>) -> GateLimit {
     let question = case.question;
     let facts = case.facts;

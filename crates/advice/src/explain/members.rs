@@ -1,4 +1,5 @@
-//! Checks whether the record would fit its topic's retry and dead-letter topics, and keeps those in step with raised limits.
+//! Checks whether the record would fit its topic's retry and dead-letter topics, and keeps those in
+//! step with raised limits.
 
 use sizegate_config::Redeem;
 use sizegate_config::families::{Family, Membership};
@@ -141,8 +142,9 @@ pub(super) fn headroom_note(case: &Case<'_>, prediction: &Prediction) -> Option<
     ))
 }
 
-/// Returns the cures that close an enforced family's gaps wherever `changed` lets its main topic accept larger records than
-/// `original`. Without them, sizegate would refuse the topic's change or lower its new limit, and `align` would fail.
+/// Returns the cures that close an enforced family's gaps wherever `changed` lets its main topic
+/// accept larger records than `original`. Without them, sizegate would refuse the topic's change or
+/// lower its new limit, and `align` would fail.
 pub(super) fn cures(original: &Case<'_>, changed: &Case<'_>) -> Vec<Cure> {
     let policy = changed.facts.policy;
     // A member without a rule of its own is raised in the rule of its main topic.

@@ -1,7 +1,7 @@
 //! Estimates a batch after offloading, which replaces a value with a ticket and adds one header.
 //!
-//! The records of the batch are identical, and as few as possible are offloaded: all of them if a single record is too
-//! large, otherwise just enough for the batch to fit.
+//! The records of the batch are identical, and as few as possible are offloaded: all of them if a
+//! single record is too large, otherwise just enough for the batch to fit.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use super::{EstimatedRecord, Question};
 /// A placeholder cluster id. Cluster ids are UUIDs in base64, so they all have this length.
 const PLACEHOLDER_CLUSTER_ID: &str = "0123456789012345678901";
 
-/// Returns the number of offloaded values and the resulting batch, or `None` if a ticket would not shorten the record.
+/// Returns the number of offloaded values and the resulting batch, or `None` if a ticket would not
+/// shorten the record.
 pub(super) fn estimate(
     case: &Case<'_>,
     record: &EstimatedRecord,

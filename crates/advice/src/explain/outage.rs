@@ -24,7 +24,8 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// Returns whether the topic's large records need the dependency, or its batches have failed because of it.
+    /// Returns whether the topic's large records need the dependency, or its batches have failed
+    /// because of it.
     fn concerns(&self, case: &Case<'_>) -> bool {
         let topic = &case.question.topic;
         let is_side_topic = |name: &str| case.policy.side_topic.as_deref() == Some(name);
@@ -48,8 +49,8 @@ impl Outage {
         }
     }
 
-    /// Changes the verdict for a record that the outage stops to "may be refused". If the record is refused anyway, appends the
-    /// outage to the verdict.
+    /// Changes the verdict for a record that the outage stops to "may be refused". If the record is
+    /// refused anyway, appends the outage to the verdict.
     fn amend_verdict(&self, answer: &mut Answer, stopped: &Prediction) {
         let Self {
             subject, report, ..

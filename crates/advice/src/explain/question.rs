@@ -7,7 +7,8 @@ use super::{clients, numbers, record};
 use sizegate_policy::Framework;
 use sizegate_policy::Library;
 
-/// A request to explain a topic and, optionally, a record of given sizes. Without sizes, only the limits are explained.
+/// A request to explain a topic and, optionally, a record of given sizes. Without sizes, only the
+/// limits are explained.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Question {
@@ -25,10 +26,12 @@ pub struct Question {
     /// The number of headers. Default: one, if `headers_bytes` is positive.
     #[serde(default, deserialize_with = "numbers::count")]
     pub headers: Option<u32>,
-    /// The size of the compressed batch on the wire, including its 61-byte header. Default: not compressed.
+    /// The size of the compressed batch on the wire, including its 61-byte header. Default: not
+    /// compressed.
     #[serde(default, deserialize_with = "numbers::size")]
     pub compressed_bytes: Option<u64>,
-    /// The producer's `max.request.size`, or the equivalent in another library. Default: the library's default.
+    /// The producer's `max.request.size`, or the equivalent in another library. Default: the
+    /// library's default.
     #[serde(default, deserialize_with = "numbers::size")]
     pub max_request_size: Option<u64>,
     /// A Java producer's `buffer.memory`. Default: 33,554,432.
@@ -61,7 +64,8 @@ pub enum SizeBasis {
     Alone,
 }
 
-/// The identity and settings of the producer that a [`Question`] is about, as far as they are known.
+/// The identity and settings of the producer that a [`Question`] is about, as far as they are
+/// known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Producer {
@@ -73,13 +77,16 @@ pub struct Producer {
     pub principal: Option<String>,
     /// The software that it reports, as `name/version`.
     pub software: Option<String>,
-    /// Whether its own limits are left unchecked, for example because it has already sent the record.
+    /// Whether its own limits are left unchecked, for example because it has already sent the
+    /// record.
     #[serde(default)]
     pub skips_own_limits: bool,
-    /// Whether it writes the record format from before Kafka 0.11, which sizegate can neither offload nor divert.
+    /// Whether it writes the record format from before Kafka 0.11, which sizegate can neither
+    /// offload nor divert.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_format: bool,
-    /// The size before compression of a batch of several records that it has sent, and that was too large in total.
+    /// The size before compression of a batch of several records that it has sent, and that was too
+    /// large in total.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_batch_bytes: Option<u64>,
     /// The number of records in that batch.
@@ -113,10 +120,12 @@ pub enum BadQuestion {
     /// The named size exceeds what any record can have.
     #[error("{0} exceeds {max}, the maximum size of a record", max = i32::MAX)]
     TooLarge(&'static str),
-    /// The named field breaks the stated rule: for example, a batch has at least one record and a 61-byte header.
+    /// The named field breaks the stated rule: for example, a batch has at least one record and a
+    /// 61-byte header.
     #[error("{0} {1}")]
     Impossible(&'static str, &'static str),
-    /// The named field describes a record, but the question gives no size for its value, key or headers.
+    /// The named field describes a record, but the question gives no size for its value, key or
+    /// headers.
     #[error("{0} requires a record size: add the size of a value, a key or headers")]
     NoRecord(&'static str),
     /// The limits of this client library are not known.
@@ -138,14 +147,15 @@ impl BadQuestion {
     }
 }
 
-/// Returns the name in [`client_names`] of the program or library that a client's id and software (`name/version`) show.
+/// Returns the name in [`client_names`] of the program or library that a client's id and software
+/// (`name/version`) show.
 pub fn client_name(client_id: &str, software: Option<&str>) -> Option<&'static str> {
     clients::program_of(client_id, software)
         .or_else(|| clients::library_of(client_id, software).map(Library::label))
 }
 
-/// Returns the names of the libraries and log shippers whose limits are known, followed by the frameworks, which use
-/// the Java producer.
+/// Returns the names of the libraries and log shippers whose limits are known, followed by the
+/// frameworks, which use the Java producer.
 pub fn client_names() -> Vec<&'static str> {
     let libraries = clients::PROFILES.iter().map(|profile| profile.label);
     let frameworks = Framework::ALL.iter().map(|framework| framework.label());
@@ -163,7 +173,8 @@ impl Question {
         self.known_profile().unwrap_or(&clients::JAVA)
     }
 
-    /// Returns the profile that `client` names. Without `client`, infers it from the software, the client id or the framework.
+    /// Returns the profile that `client` names. Without `client`, infers it from the software, the
+    /// client id or the framework.
     pub(super) fn known_profile(&self) -> Option<&'static clients::Profile> {
         let label = match &self.client {
             Some(client) => clients::label_of(client),
@@ -178,7 +189,8 @@ impl Question {
         named.or_else(|| self.framework().map(|_| &clients::JAVA))
     }
 
-    /// Returns the framework that `client` names or that the client id implies. Frameworks use the Java producer.
+    /// Returns the framework that `client` names or that the client id implies. Frameworks use the
+    /// Java producer.
     pub(crate) fn framework(&self) -> Option<Framework> {
         let named = self
             .client

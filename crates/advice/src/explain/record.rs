@@ -12,7 +12,8 @@ use sizegate_policy::BatchFacts;
 /// The size of a record batch's header.
 pub(super) const BATCH_HEADER_BYTES: u64 = sizegate_protocol::batch::BATCH_HEADER_BYTES as u64;
 
-/// The sizes of a record, or of a batch of identical records, in every form that some party compares with a limit.
+/// The sizes of a record, or of a batch of identical records, in every form that some party
+/// compares with a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct EstimatedRecord {
     /// The size of the value; `None` for a null value.
@@ -25,18 +26,20 @@ pub struct EstimatedRecord {
     pub headers: u32,
     /// The number of records in the batch.
     pub records: u32,
-    /// The Java producer's estimate for one uncompressed record, which it compares with `max.request.size`.
+    /// The Java producer's estimate for one uncompressed record, which it compares with
+    /// `max.request.size`.
     pub estimate_bytes: u64,
     /// The encoded size of one record.
     pub record_bytes: u64,
-    /// The encoded size without the length prefix, which the broker compares with `max.decompressed.message.bytes`.
+    /// The encoded size without the length prefix, which the broker compares with
+    /// `max.decompressed.message.bytes`.
     pub body_bytes: u64,
     /// The uncompressed size of the batch.
     pub uncompressed_bytes: u64,
     /// The size of the batch on the wire.
     pub batch_bytes: u64,
-    /// The size of the client's request with only this batch. Brokers do not count the length prefix, so it is
-    /// excluded.
+    /// The size of the client's request with only this batch. Brokers do not count the length
+    /// prefix, so it is excluded.
     pub request_bytes: u64,
     /// Whether the batch is compressed.
     pub is_compressed: bool,
@@ -52,8 +55,8 @@ pub struct EstimatedRecord {
     /// The encoded size of the headers, excluding their count.
     #[serde(skip)]
     pub(super) encoded_headers_bytes: u64,
-    /// The amount by which one record may be smaller, because the split of the header bytes between names and values is
-    /// unknown.
+    /// The amount by which one record may be smaller, because the split of the header bytes between
+    /// names and values is unknown.
     #[serde(skip)]
     pub(super) spread_bytes: u64,
 }
@@ -143,7 +146,8 @@ impl EstimatedRecord {
         }
     }
 
-    /// Returns the facts that the proxy would measure in the batch. An unknown codec counts as the one that may grow most.
+    /// Returns the facts that the proxy would measure in the batch. An unknown codec counts as the
+    /// one that may grow most.
     pub(super) fn facts(&self) -> BatchFacts {
         BatchFacts {
             wire_bytes: self.batch_bytes,
@@ -155,7 +159,8 @@ impl EstimatedRecord {
         }
     }
 
-    /// Returns the wire size of a batch with some of the records, assuming that they compress equally well.
+    /// Returns the wire size of a batch with some of the records, assuming that they compress
+    /// equally well.
     fn share_bytes(&self, records: u32) -> u64 {
         let bytes = self
             .batch_bytes
@@ -201,7 +206,8 @@ pub(super) fn smallest(max: u64, mut is_enough: impl FnMut(u64) -> bool) -> u64 
     low
 }
 
-/// Sums the record sizes over the offset deltas `0..records`, in ranges whose varints have the same length.
+/// Sums the record sizes over the offset deltas `0..records`, in ranges whose varints have the same
+/// length.
 fn total_record_bytes(records: u32, record: impl Fn(u64) -> (u64, u64)) -> u64 {
     let mut sum = 0u64;
     let mut from = 0u64;
@@ -218,8 +224,9 @@ fn nullable_bytes(bytes: Option<u64>) -> u64 {
     bytes.map_or(1, |bytes| varint(bytes).saturating_add(bytes))
 }
 
-/// Returns the encoded size of headers that share `bytes` evenly, including the length fields, and the amount by which
-/// it may be smaller because the names' share is unknown. Each name is assumed to have at most 63 bytes.
+/// Returns the encoded size of headers that share `bytes` evenly, including the length fields, and
+/// the amount by which it may be smaller because the names' share is unknown. Each name is assumed
+/// to have at most 63 bytes.
 fn encoded_headers(headers: u32, bytes: u64) -> (u64, u64) {
     let Some(share) = bytes.checked_div(headers.into()) else {
         return (0, 0);

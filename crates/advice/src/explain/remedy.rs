@@ -1,4 +1,5 @@
-//! Groups the changes into the steps of the `remedy` field. A step without a change says why it needs none.
+//! Groups the changes into the steps of the `remedy` field. A step without a change says why it
+//! needs none.
 //!
 //! Invariant: every setting and command in a step comes from a [`Change`].
 
@@ -38,7 +39,8 @@ pub struct Advice {
     pub command: Option<String>,
 }
 
-/// Returns five steps, and a sixth if consumers need a setting. `caveats` are about the producer of the dead letters.
+/// Returns five steps, and a sixth if consumers need a setting. `caveats` are about the producer of
+/// the dead letters.
 pub(super) fn steps(
     case: &Case<'_>,
     prediction: &Prediction,

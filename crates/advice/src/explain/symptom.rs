@@ -100,8 +100,9 @@ const fn code_texts(library: Library) -> [&'static str; 4] {
     }
 }
 
-/// Returns the message after a closed connection. kafkajs and sarama report a system error if they were still writing.
-/// Java and the Python clients report the disconnection instead of a timeout if it leaves them no time or attempt for a retry.
+/// Returns the message after a closed connection. kafkajs and sarama report a system error if they
+/// were still writing. Java and the Python clients report the disconnection instead of a timeout if
+/// it leaves them no time or attempt for a retry.
 const fn closed_text(library: Library) -> &'static str {
     match library {
         Library::Java => "… ms has passed since batch creation” or “Disconnected from node",

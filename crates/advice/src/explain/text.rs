@@ -12,7 +12,8 @@ use super::full_batch::FullBatch;
 use super::{AdviceState, Answer, EstimatedRecord, Outage, SizeBasis};
 use sizegate_policy::libraries::large_values::NOT_SHRINKABLE;
 
-/// Summarises the result in a few sentences, with the reservation that the origin of the sizes calls for.
+/// Summarises the result in a few sentences, with the reservation that the origin of the sizes
+/// calls for.
 pub(super) fn verdict(case: &Case<'_>, prediction: &Prediction, outages: &[&Outage]) -> String {
     let passes = prediction.refusal().is_none();
     let verdict = if passes && case.facts.lacks_rules {
@@ -56,7 +57,8 @@ fn outcome(case: &Case<'_>, prediction: &Prediction, outages: &[&Outage]) -> Str
         1 => "the record".to_owned(),
         records => format!("the batch of {}", counted(records.into(), "record")),
     };
-    // A refusal and a diversion state the measured size. Any other verdict must show how the given sizes were read.
+    // A refusal and a diversion state the measured size. Any other verdict must show how the given
+    // sizes were read.
     let sized = format!("{what}{}", given_sizes(prediction));
     let mut text = if let Some(first) = prediction.refusal() {
         refusal(case, prediction, first, &what, outages)
@@ -175,7 +177,8 @@ fn refusal(
     let _ = match first.cure {
         Some(Cure::Codec(_)) => write!(text, " The size is allowed, but {}.", first.check.note),
         _ if prediction.is_of_small_records => write!(text, " {NOT_SHRINKABLE}"),
-        // An error about a whole batch may give only a bound, and does not show that its records are alike.
+        // An error about a whole batch may give only a bound, and does not show that its records
+        // are alike.
         Some(Cure::Batches(..)) if !first.has_ticket && case.question.producer.skips_own_limits => {
             write!(
                 text,

@@ -1,6 +1,8 @@
-//! Separates the findings that the user has accepted with `ignore` in the configuration or with `check --ignore`.
+//! Separates the findings that the user has accepted with `ignore` in the configuration or with
+//! `check --ignore`.
 //!
-//! Invariant: no finding is dropped silently. An acknowledged finding is shown as such, with its reason.
+//! Invariant: no finding is dropped silently. An acknowledged finding is shown as such, with its
+//! reason.
 
 use serde::Serialize;
 use sizegate_config::Ignore;
@@ -17,8 +19,8 @@ pub struct Acknowledged {
     pub reason: String,
 }
 
-/// Removes the acknowledged findings from `found` and returns them. A finding about several topics keeps the topics
-/// that no entry matches.
+/// Removes the acknowledged findings from `found` and returns them. A finding about several topics
+/// keeps the topics that no entry matches.
 pub fn acknowledge(found: &mut Vec<Finding>, entries: &[Ignore]) -> Vec<Acknowledged> {
     let mut acknowledged = Vec::new();
     for entry in entries {

@@ -1,7 +1,9 @@
-//! Plans the topic config changes that `sizegate align` makes so that family members accept their main topics' records.
+//! Plans the topic config changes that `sizegate align` makes so that family members accept their
+//! main topics' records.
 //!
-//! Invariant: a change only raises a value, and never above the ceiling. A limit in sizegate's own configuration cannot
-//! be raised at the broker, nor can a producer's; the plan reports the gaps that they leave.
+//! Invariant: a change only raises a value, and never above the ceiling. A limit in sizegate's own
+//! configuration cannot be raised at the broker, nor can a producer's; the plan reports the gaps
+//! that they leave.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +39,8 @@ pub struct AlignPlan {
     pub changes: Vec<ConfigIncrease>,
     /// The required changes that exceed the ceiling.
     pub above_ceiling: Vec<ConfigIncrease>,
-    /// The members that receive originals of any size from an offloading main topic and do not offload themselves. No
-    /// limit would be large enough for them.
+    /// The members that receive originals of any size from an offloading main topic and do not
+    /// offload themselves. No limit would be large enough for them.
     pub inline: Vec<String>,
     /// The members that are skipped because a limit could not be read.
     pub unread: Vec<String>,
@@ -50,13 +52,15 @@ pub struct AlignPlan {
     pub misaligned: Vec<Finding>,
 }
 
-/// Plans the changes for all configured families and, if `detected` is set, for detected ones. Raising a member that is
-/// itself a main topic affects its own members, so the plan covers those too and a second run has nothing to do.
+/// Plans the changes for all configured families and, if `detected` is set, for detected ones.
+/// Raising a member that is itself a main topic affects its own members, so the plan covers those
+/// too and a second run has nothing to do.
 pub fn plan(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
     let mut plan = plan_round(comparison, ceiling, detected);
     plan.missing = super::families::missing_topics(comparison);
     let mut facts = comparison.facts.clone();
-    // Follow chains of families. The number of rounds is bounded, because a cycle would never converge.
+    // Follow chains of families. The number of rounds is bounded, because a cycle would never
+    // converge.
     for _ in 0..comparison.policy.families().all().len() {
         for change in &plan.changes {
             apply(&mut facts, change);
@@ -143,7 +147,8 @@ fn plan_round(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool)
                 continue;
             }
             for change in changes {
-                // A dead-letter topic shared by several families needs the largest of their requirements.
+                // A dead-letter topic shared by several families needs the largest of their
+                // requirements.
                 let entry = wanted.entry((change.topic.clone(), apply_order(change.key)));
                 let existing = entry.or_insert_with(|| change.clone());
                 if change.to > existing.to {

@@ -11,12 +11,12 @@ use super::{
 };
 use sizegate_policy::libraries::batching::may_lower_to;
 
-/// The allowance for a Produce request's header, names and counts. A topic name has at most 249 bytes, and a client id
-/// is rarely longer.
+/// The allowance for a Produce request's header, names and counts. A topic name has at most 249
+/// bytes, and a client id is rarely longer.
 pub(super) const REQUEST_OVERHEAD_BYTES: u64 = 1024;
 
-/// The difference between Kafka's own defaults: `message.max.bytes` is 1 MiB + 12, and `replica.fetch.max.bytes` is 1
-/// MiB.
+/// The difference between Kafka's own defaults: `message.max.bytes` is 1 MiB + 12, and
+/// `replica.fetch.max.bytes` is 1 MiB.
 const DEFAULTS_DIFFER_BYTES: u64 = 12;
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
@@ -75,7 +75,8 @@ const fn request_bytes(batch_bytes: u64) -> u64 {
     batch_bytes.saturating_add(REQUEST_OVERHEAD_BYTES)
 }
 
-/// Offers a lower limit as the alternative to a fix, unless that limit would refuse ordinary traffic.
+/// Offers a lower limit as the alternative to a fix, unless that limit would refuse ordinary
+/// traffic.
 fn or_lower(limit: &str, bytes: u64) -> Option<String> {
     may_lower_to(bytes).then(|| format!("or lower the {limit} to {bytes}"))
 }
@@ -234,8 +235,8 @@ fn fetch_below_limit(
     }
 }
 
-/// Compares `listener.frame_bytes` with the largest batch that it must admit and with the brokers' socket limit.
-/// `min_socket_bytes` is the socket limit that the other findings require.
+/// Compares `listener.frame_bytes` with the largest batch that it must admit and with the brokers'
+/// socket limit. `min_socket_bytes` is the socket limit that the other findings require.
 fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut Vec<Finding>) {
     const KEY: &str = "listener.frame_bytes";
     let frame = u64::from(comparison.config.listener.frame_bytes);
@@ -267,8 +268,9 @@ fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut V
             });
         }
     }
-    // Offloading shrinks a request before the broker sees it, so a lower frame limit would refuse values that are
-    // delivered. A request that stays too large is refused by the frame gate with the broker's limit.
+    // Offloading shrinks a request before the broker sees it, so a lower frame limit would refuse
+    // values that are delivered. A request that stays too large is refused by the frame gate with
+    // the broker's limit.
     let rules = &comparison.config.rules;
     if rules.iter().any(|rule| rule.action == Action::Offload) {
         return;

@@ -10,7 +10,8 @@ use super::{ComparedValue, Finding, FindingRule, Severity};
 
 /// A [`Finding`] whose cause may affect other topics too.
 ///
-/// Invariant: `why` and the wording of the advice name no topic, so they are equal for all topics with this cause.
+/// Invariant: `why` and the wording of the advice name no topic, so they are equal for all topics
+/// with this cause.
 #[derive(Debug, Clone)]
 pub(super) struct Occurrence {
     pub severity: Severity,
@@ -23,7 +24,8 @@ pub(super) struct Occurrence {
 }
 
 impl Occurrence {
-    /// Returns the position of the `ignore` entry that accepts each topic, or `None` for a topic that no entry accepts.
+    /// Returns the position of the `ignore` entry that accepts each topic, or `None` for a topic
+    /// that no entry accepts.
     pub(super) fn accepted_by(&self, ignore: &[Ignore]) -> BTreeSet<Option<usize>> {
         let accepts = |entry: &Ignore, topic: &str| {
             let pattern = entry.topic.as_ref();
@@ -63,8 +65,8 @@ impl Occurrence {
     }
 }
 
-/// Returns one finding for each cause. The topics that an `ignore` entry accepts get a finding of their own, so that the fix
-/// for the other topics does not change them.
+/// Returns one finding for each cause. The topics that an `ignore` entry accepts get a finding of
+/// their own, so that the fix for the other topics does not change them.
 pub(super) fn by_cause(
     occurrences: impl IntoIterator<Item = Occurrence>,
     ignore: &[Ignore],

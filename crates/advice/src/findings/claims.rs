@@ -1,7 +1,8 @@
-//! Checks how long the topics that hold tickets retain them, and which of their settings conflict with the claim check.
+//! Checks how long the topics that hold tickets retain them, and which of their settings conflict
+//! with the claim check.
 //!
-//! `holding` lists those topics, and `fallback` checks that each has a fallback topic. [`keys`] and [`expiring`] check
-//! tickets that were read from the cluster.
+//! `holding` lists those topics, and `fallback` checks that each has a fallback topic. [`keys`] and
+//! [`expiring`] check tickets that were read from the cluster.
 
 pub mod expiring;
 mod fallback;
@@ -78,8 +79,8 @@ fn retention_findings(
     claim: &ClaimCheck,
     holder: &TicketHolder<'_>,
 ) -> Vec<Occurrence> {
-    // No retention covers a topic that keeps records indefinitely. Such a topic is accepted once it receives no
-    // further tickets that expire.
+    // No retention covers a topic that keeps records indefinitely. Such a topic is accepted once it
+    // receives no further tickets that expire.
     let is_offloaded_by_age = holder.lifetime == Lifetime::Age
         && comparison.policy.offloading_by_age(holder.topic).is_some();
     if holder.is_compacted() {
@@ -111,7 +112,8 @@ fn retention_findings(
     short.map(finding).into_iter().collect()
 }
 
-/// Finds a compacted topic whose lost records would be skipped, which silently changes the latest value of their keys.
+/// Finds a compacted topic whose lost records would be skipped, which silently changes the latest
+/// value of their keys.
 fn compacted_fallback(claim: &ClaimCheck, holder: &TicketHolder<'_>) -> Option<Occurrence> {
     let settings = fallback_settings(claim);
     if holder.role != HolderRole::Own || settings.is_empty() {

@@ -31,7 +31,8 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     unmatched_patterns(comparison, found);
 }
 
-/// Finds a top-level `batch_bytes` that none of its topics reaches. If one does, the value is a deliberate ceiling.
+/// Finds a top-level `batch_bytes` that none of its topics reaches. If one does, the value is a
+/// deliberate ceiling.
 fn limit_above_all_topics(comparison: &Comparison<'_>) -> Option<Finding> {
     let Some(BatchLimit::Bytes(bytes)) = comparison.config.limits.batch_bytes else {
         return None;
@@ -61,8 +62,8 @@ fn limit_above_all_topics(comparison: &Comparison<'_>) -> Option<Finding> {
     })
 }
 
-/// Finds patterns that match no topic although another pattern of their rule does. [`unused_rules`] reports the rules
-/// that match nothing.
+/// Finds patterns that match no topic although another pattern of their rule does. [`unused_rules`]
+/// reports the rules that match nothing.
 fn unmatched_patterns(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let names = comparison.topic_names();
     let names = TopicIndex::new(&names);
@@ -127,7 +128,8 @@ fn small_limits(
     });
 }
 
-/// Finds rules that apply to no topic, because none matches or because earlier rules take all that do.
+/// Finds rules that apply to no topic, because none matches or because earlier rules take all that
+/// do.
 fn unused_rules(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let rules = &comparison.config.rules;
     if rules.is_empty() {
@@ -187,7 +189,8 @@ fn unused_rules(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
             });
             continue;
         }
-        // The rule applies to some clients of these topics, and this check cannot know which clients exist.
+        // The rule applies to some clients of these topics, and this check cannot know which
+        // clients exist.
         if rule.clients.is_some() {
             continue;
         }

@@ -17,7 +17,8 @@ use super::{
 /// The allowance for a batch header and for the headers that sizegate adds to a diverted record.
 const ADDED_HEADERS_BYTES: u64 = MAX_TRAILER_BYTES + 64;
 
-/// The limit proposed for a side topic. A record that does not fit fails its whole batch, and an unused limit costs nothing.
+/// The limit proposed for a side topic. A record that does not fit fails its whole batch, and an
+/// unused limit costs nothing.
 const GENEROUS_BYTES: u64 = 32 << 20;
 
 impl Comparison<'_> {
@@ -39,8 +40,9 @@ impl Comparison<'_> {
         names
     }
 
-    /// States the largest record that can be diverted, once for each limit that existing side topics have. Also names the
-    /// topics that get no placeholder for lack of a permission, and the side topics that can lose or block records.
+    /// States the largest record that can be diverted, once for each limit that existing side
+    /// topics have. Also names the topics that get no placeholder for lack of a permission, and the
+    /// side topics that can lose or block records.
     pub fn side_topic_notes(&self) -> Vec<String> {
         let mut by_limit: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         for side in self.side_topics() {
@@ -170,7 +172,8 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     }
 }
 
-/// Reports a side topic that sizegate cannot write to, or that is smaller than a topic that diverts to it.
+/// Reports a side topic that sizegate cannot write to, or that is smaller than a topic that diverts
+/// to it.
 fn unusable(
     comparison: &Comparison<'_>,
     side: &str,

@@ -18,7 +18,8 @@ const MEMBER_OPERATIONS: [&str; 2] = ["Describe", "DescribeConfigs"];
 
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     for family in comparison.policy.families().all() {
-        // The problems of a detected family stay one finding, so that one `ignore` entry accepts them all.
+        // The problems of a detected family stay one finding, so that one `ignore` entry accepts
+        // them all.
         let is_detected = sizegate_policy::families::is_detected(family);
         let ignore = if is_detected {
             &[][..]
@@ -36,7 +37,8 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
                 comparison, family, member,
             ));
         }
-        // The room for an uncompressed record is known only when no member's limit is about to be raised.
+        // The room for an uncompressed record is known only when no member's limit is about to be
+        // raised.
         let is_to_be_raised = |problem: &Occurrence| {
             problem.rule == FindingRule::FamilyMemberTooSmall
                 && problem.accepted_by(ignore).contains(&None)
@@ -232,8 +234,8 @@ fn codec_differs(
     });
 }
 
-/// Returns the commands that set `compression.type=producer` on both topics. Any other value would trigger the finding
-/// about recompression, because the broker then checks each batch twice.
+/// Returns the commands that set `compression.type=producer` on both topics. Any other value would
+/// trigger the finding about recompression, because the broker then checks each batch twice.
 fn same_codec(comparison: &Comparison<'_>, family: &Family, member: &Member, of_main: &str) -> Fix {
     const PRODUCER: &str = "producer";
     let mut fix = comparison.set_compression(&member.topic, PRODUCER);

@@ -1,4 +1,5 @@
-//! Holds a finding's advice apart from the topics that it applies to, so that the advice for many topics is written once.
+//! Holds a finding's advice apart from the topics that it applies to, so that the advice for many
+//! topics is written once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

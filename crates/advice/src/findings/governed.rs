@@ -4,7 +4,8 @@ use super::{Comparison, FindingRule, Occurrence, Setting, Severity, TopicFacts};
 use sizegate_policy::config_gate::breaches_in_force;
 use sizegate_policy::topic_config::{Breach, BreachKind, ConfigValue, GovernedKey};
 
-/// Finds topics whose configs violate their rule, because they predate it or were set bypassing sizegate.
+/// Finds topics whose configs violate their rule, because they predate it or were set bypassing
+/// sizegate.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     for topic in &comparison.facts.topics {
         let Some(rule) = comparison.policy.rule_for(&topic.name) else {

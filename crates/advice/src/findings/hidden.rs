@@ -1,4 +1,5 @@
-//! Lets a finding about a missing topic say that the topic is hidden, and advise the permission instead of creating it.
+//! Lets a finding about a missing topic say that the topic is hidden, and advise the permission
+//! instead of creating it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,8 +8,8 @@ use super::claims::{HolderRole, holders};
 use super::{AclResource, Comparison, Fix, families};
 
 impl Comparison<'_> {
-    /// Returns the family members and fallback topics whose names the configuration implies, and that the cluster does not
-    /// list. Each is either absent or hidden.
+    /// Returns the family members and fallback topics whose names the configuration implies, and
+    /// that the cluster does not list. Each is either absent or hidden.
     pub fn unlisted_relatives(&self) -> BTreeSet<String> {
         let families = self.policy.families().all().iter();
         let mut names = BTreeSet::from_iter(families.flat_map(|family| family.absent.clone()));

@@ -37,7 +37,8 @@ pub fn internal_topics_once_enforced(comparison: &Comparison<'_>) -> Result<Vec<
     Ok(found)
 }
 
-/// Finds internal topics for which a limit in force, from any source, is below what the broker accepts.
+/// Finds internal topics for which a limit in force, from any source, is below what the broker
+/// accepts.
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
     let mut limited = BTreeMap::<_, Vec<LimitedTopic<'_>>>::new();
     for topic in &comparison.facts.topics {
@@ -142,8 +143,9 @@ fn offloads_by_reference(rule: &Rule) -> bool {
         .is_some_and(|offload| offload.lifetime == Lifetime::Reference)
 }
 
-/// Returns the limits in force that are below what the broker accepts. An unknown broker limit is assumed to be larger.
-/// A limit does not count if larger values are offloaded with a lifetime that suits internal topics.
+/// Returns the limits in force that are below what the broker accepts. An unknown broker limit is
+/// assumed to be larger. A limit does not count if larger values are offloaded with a lifetime that
+/// suits internal topics.
 fn limits_below_broker(topic: &TopicFacts, rules: &Policy) -> Vec<Limit> {
     let policy = rules.for_topic(&topic.name);
     if policy.action == Action::Observe {
@@ -163,8 +165,8 @@ fn limits_below_broker(topic: &TopicFacts, rules: &Policy) -> Vec<Limit> {
     refusing.filter(is_below).cloned().collect()
 }
 
-/// Like [`limits_below_broker`], for rules that apply only to some clients. The topic's owner may be one of those
-/// clients.
+/// Like [`limits_below_broker`], for rules that apply only to some clients. The topic's owner may
+/// be one of those clients.
 fn client_limits_below_broker<'a>(
     config: &'a Config,
     topic: &TopicFacts,
@@ -201,7 +203,8 @@ fn lifted(gates: &BTreeSet<Gate>) -> Vec<String> {
         .collect()
 }
 
-/// Proposes a first rule that exempts these topics. Its `none` values also override the defaults in `limits`.
+/// Proposes a first rule that exempts these topics. Its `none` values also override the defaults in
+/// `limits`.
 fn exemption_rule(
     config: &Config,
     name: &str,

@@ -75,7 +75,8 @@ pub(super) fn raised_limit(config: &Config, rule: &str, gate: Gate, bytes: u64) 
     text
 }
 
-/// Completes the advice to put a rule for `topics` before the others. `moved` is its name if it exists.
+/// Completes the advice to put a rule for `topics` before the others. `moved` is its name if it
+/// exists.
 pub(super) fn precedence(config: &Config, topics: &[TopicPattern], moved: Option<&str>) -> String {
     let shadowed = config.rules_shadowed_by(topics).into_iter();
     shadowed

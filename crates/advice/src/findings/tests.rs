@@ -1,4 +1,5 @@
-//! Tests that findings name the real cause, agree with `align`, and recommend only valid configurations.
+//! Tests that findings name the real cause, agree with `align`, and recommend only valid
+//! configurations.
 
 mod causes;
 mod harmless;
@@ -132,8 +133,9 @@ fn a_top_level_batch_limit_is_reported_if_no_topic_reaches_it() {
     }
 }
 
-/// Asserts that the finding's fix names each of `settings`, and that applying the fix removes the finding. Each setting is
-/// a pair: the key as the fix names it, and the current value. That value must occur only once in `yaml`.
+/// Asserts that the finding's fix names each of `settings`, and that applying the fix removes the
+/// finding. Each setting is a pair: the key as the fix names it, and the current value. That value
+/// must occur only once in `yaml`.
 #[track_caller]
 fn follow(rule: FindingRule, yaml: &str, facts: &ClusterFacts, settings: &[(&str, &str)]) {
     let fix = first(rule, yaml, facts).unwrap().fix;

@@ -23,8 +23,8 @@ const COMPRESS_FIRST: &str =
 pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
     let side_topics = comparison.side_topics();
     for topic in &comparison.facts.topics {
-        // A side topic needs its high limit. So does an offloaded topic, some of whose producers build batches as large as their
-        // largest record.
+        // A side topic needs its high limit. So does an offloaded topic, some of whose producers
+        // build batches as large as their largest record.
         let mut rules = comparison.policy.rules_for_some_clients(&topic.name);
         let is_offloaded = comparison.policy.for_topic(&topic.name).offload.is_some()
             || rules.any(|rule| rule.action == Action::Offload);
@@ -57,7 +57,8 @@ fn override_above_broker(
     else {
         return;
     };
-    // An override that families, batching clients or a rule need is expected, and removing it would cause another finding.
+    // An override that families, batching clients or a rule need is expected, and removing it would
+    // cause another finding.
     let by_families = comparison.needed_by_families(&topic.name).unwrap_or(0);
     let by_clients = if inherited.value < BATCHING_BYTES {
         BATCHING_LIMIT_BYTES
@@ -100,7 +101,8 @@ fn override_above_broker(
     });
 }
 
-/// Returns whether a rule sets this limit for its topics. A value in `limits` is a ceiling for all topics instead.
+/// Returns whether a rule sets this limit for its topics. A value in `limits` is a ceiling for all
+/// topics instead.
 fn is_set_by_rule(limit: &Limit) -> bool {
     limit.name.as_deref() != Some(LIMITS)
 }
@@ -114,7 +116,8 @@ fn rule_batch_limit(comparison: &Comparison<'_>, topic: &TopicFacts) -> Option<L
         .cloned()
 }
 
-/// Returns the topic limit that the batches and records need which the topic's rule allows explicitly.
+/// Returns the topic limit that the batches and records need which the topic's rule allows
+/// explicitly.
 fn needed_by_rule(comparison: &Comparison<'_>, topic: &TopicFacts) -> u64 {
     let policy = comparison.policy.member_policy(&topic.name);
     let of_records = policy.inside_limits().iter().filter(|limit| {
@@ -234,8 +237,8 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
     });
 }
 
-/// Finds a `max.decompressed.message.bytes` below sizegate's limits. The broker refuses compressed records above it
-/// without an error message.
+/// Finds a `max.decompressed.message.bytes` below sizegate's limits. The broker refuses compressed
+/// records above it without an error message.
 fn decompressed_below_limit(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
@@ -280,8 +283,8 @@ fn decompressed_below_limit(
     });
 }
 
-/// Finds a topic whose own limit is below the clients' default batch size. A rule's small limit is reported once, for
-/// the rule.
+/// Finds a topic whose own limit is below the clients' default batch size. A rule's small limit is
+/// reported once, for the rule.
 fn small_limit(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
@@ -321,14 +324,16 @@ fn small_limit(
     });
 }
 
-/// Advises a limit for a topic's records, unless that would be invalid or the topic is a family member.
+/// Advises a limit for a topic's records, unless that would be invalid or the topic is a family
+/// member.
 fn record_limit(comparison: &Comparison<'_>, topic: &TopicFacts, bytes: u64) -> Option<String> {
     let decoding = prerequisites::decoding(comparison.config);
     (bytes >= prerequisites::MIN_LIMIT_BYTES && !comparison.is_member(&topic.name))
         .then(|| format!("set record_bytes: {bytes} in a rule for the topic{decoding}"))
 }
 
-/// Describes the harm of a small batch limit. `is_handled` says that the rule already diverts or offloads large records.
+/// Describes the harm of a small batch limit. `is_handled` says that the rule already diverts or
+/// offloads large records.
 pub(super) fn small_batch_warning(config: &Config, is_handled: bool) -> String {
     let large = match config.rewriting_actions() {
         _ if is_handled => String::new(),

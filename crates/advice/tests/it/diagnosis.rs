@@ -1,4 +1,5 @@
-//! Tests `explain --error` with errors that `scripts/test/compatibility.sh --errors` captured from real clients.
+//! Tests `explain --error` with errors that `scripts/test/compatibility.sh --errors` captured from
+//! real clients.
 
 mod evidence;
 mod own_messages;
@@ -52,7 +53,8 @@ fn the_real_cause_is_always_listed_and_no_other_party_is_blamed() {
                 && (setting.is_none() || cause.setting.as_deref() == setting)),
             "{client}.{cause}: {found:#?}"
         );
-        // kafka-go reports its own limit and the broker's with the same message, so the diagnosis cannot tell them apart.
+        // kafka-go reports its own limit and the broker's with the same message, so the diagnosis
+        // cannot tell them apart.
         let is_certain = text.contains("sizegate ")
             || matches!(&*cause, "segment" | "consumer" | "protocol")
             || cause == "client" && !client.starts_with("kafka-go");
@@ -183,7 +185,8 @@ fn a_line_may_be_wrapped_inside_an_escaped_colour() {
 
 #[test]
 fn a_limit_above_kafkas_maximum_is_not_advised() {
-    // The overhead is 61 bytes for the batch header, 5 each for the record and value lengths, and 1 each for five other fields.
+    // The overhead is 61 bytes for the batch header, 5 each for the record and value lengths, and 1
+    // each for five other fields.
     let largest_bytes = i32::MAX as u64 - 76;
     for value_bytes in [largest_bytes - 1, largest_bytes, largest_bytes + 1] {
         let given = Question {

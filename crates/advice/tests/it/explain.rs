@@ -119,7 +119,8 @@ fn a_value_that_grows_at_each_hop_is_refused_at_the_third() {
         let question = with(ask(bytes), |q| q.max_request_size = max_request_size);
         answered("", vec![topic("orders")], 50_000_000, &question)
     };
-    // A producer with default settings refuses the record itself. If its limit is raised, sizegate refuses the record.
+    // A producer with default settings refuses the record itself. If its limit is raised, sizegate
+    // refuses the record.
     for (max_request_size, by, words) in [
         (
             None,

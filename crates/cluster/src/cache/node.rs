@@ -43,8 +43,8 @@ impl Node {
         }
     }
 
-    /// Returns whether the broker has left or changed its address. A retired node is not updated and must be looked up
-    /// again.
+    /// Returns whether the broker has left or changed its address. A retired node is not updated
+    /// and must be looked up again.
     #[inline]
     pub fn is_retired(&self) -> bool {
         self.retired.load(Relaxed)
@@ -66,7 +66,8 @@ impl Node {
         self.read_at.get().is_some()
     }
 
-    /// Returns the defaults that a topic without overrides inherits, or `None` if they have not been read.
+    /// Returns the defaults that a topic without overrides inherits, or `None` if they have not
+    /// been read.
     #[inline]
     pub(crate) fn batch_defaults(&self) -> Option<&BatchConfigs> {
         self.is_read().then_some(&self.batch_defaults)

@@ -1,6 +1,7 @@
 //! The metadata cache: brokers, topics by name and by id, and the recent answers to lookups.
 //!
-//! Invariants: a lock is held for one lookup or one change, never across an await. Each name is stored once.
+//! Invariants: a lock is held for one lookup or one change, never across an await. Each name is
+//! stored once.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -22,12 +23,12 @@ use crate::cache::topic::Topic;
 use crate::client::responses::TopicMetadata;
 use crate::clock;
 
-/// The time for which a negative answer is cached. A new topic is usable after at most this long, and a client that
-/// retries in a loop costs one request per second.
+/// The time for which a negative answer is cached. A new topic is usable after at most this long,
+/// and a client that retries in a loop costs one request per second.
 pub(crate) const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// The time for which a topic that only responses to clients name stays cached. Clients refresh their metadata every
-/// five minutes (`metadata.max.age.ms`).
+/// The time for which a topic that only responses to clients name stays cached. Clients refresh
+/// their metadata every five minutes (`metadata.max.age.ms`).
 const CLIENT_TOPIC_TTL: Duration = Duration::from_mins(15);
 
 /// The maximum number of cached answers. Lookups beyond it are served but not cached.
@@ -69,8 +70,8 @@ type Answers = HashMap<(Option<i32>, LookupKey), (Instant, LookupStatus)>;
 pub(crate) struct Registry {
     topics: RwLock<Topics>,
     nodes: RwLock<BTreeMap<i32, Arc<Node>>>,
-    /// Recent answers and the times of their requests, by broker (`None` for any) and subject. A broker may lag behind
-    /// the others, so an answer applies only to the broker that gave it.
+    /// Recent answers and the times of their requests, by broker (`None` for any) and subject. A
+    /// broker may lag behind the others, so an answer applies only to the broker that gave it.
     answers: Mutex<Answers>,
     /// Signals that a topic was added or removed.
     topics_changed: Notify,
@@ -78,8 +79,8 @@ pub(crate) struct Registry {
     min_frame_limit: AtomicU64,
 }
 
-/// The topic indexes. They are sets rather than maps, because a separate key would cost 21 more bytes per topic and
-/// index.
+/// The topic indexes. They are sets rather than maps, because a separate key would cost 21 more
+/// bytes per topic and index.
 #[derive(Debug, Default)]
 struct Topics {
     by_name: HashSet<ByName>,
@@ -157,7 +158,8 @@ impl Registry {
         all.map(|ByName(topic)| Arc::clone(topic)).collect()
     }
 
-    /// Reserves capacity for `topics` topics, so that the first refresh grows the indexes only once.
+    /// Reserves capacity for `topics` topics, so that the first refresh grows the indexes only
+    /// once.
     pub(crate) fn reserve(&self, topics: usize) {
         let mut maps = self.topics.write();
         let more = topics.saturating_sub(maps.by_name.len());
@@ -165,8 +167,9 @@ impl Registry {
         maps.by_id.reserve(more);
     }
 
-    /// Records a topic that a response to a client named at `at`. That broker may be behind, so the results of the
-    /// control plane's own requests take precedence, unless it cannot send any (`is_degraded`).
+    /// Records a topic that a response to a client named at `at`. That broker may be behind, so the
+    /// results of the control plane's own requests take precedence, unless it cannot send any
+    /// (`is_degraded`).
     pub(crate) fn record_from_client(
         &self,
         metadata: &TopicMetadata<'_>,
@@ -182,8 +185,8 @@ impl Registry {
         }
     }
 
-    /// Records a topic from the response to a control plane request that was sent at `at`. A cached topic with the same
-    /// name and another id is replaced, unless a later request has seen it.
+    /// Records a topic from the response to a control plane request that was sent at `at`. A cached
+    /// topic with the same name and another id is replaced, unless a later request has seen it.
     pub(crate) fn record(&self, metadata: &TopicMetadata<'_>, at: Instant) -> Arc<Topic> {
         let known = self.topic(metadata.name);
         if let Some(known) = known {
@@ -235,7 +238,8 @@ impl Registry {
             .collect()
     }
 
-    /// Removes the topics that [`Registry::unlisted`] returned, except those that have been seen since.
+    /// Removes the topics that [`Registry::unlisted`] returned, except those that have been seen
+    /// since.
     pub(crate) fn remove_unlisted(&self, unlisted: &[Arc<Topic>], at: Instant) {
         for topic in unlisted {
             let mut maps = self.topics.write();
@@ -259,7 +263,8 @@ impl Registry {
         self.remove_unlisted(&expired, now);
     }
 
-    /// Retires every topic and broker, because they belong to another cluster. The brokers' addresses stay.
+    /// Retires every topic and broker, because they belong to another cluster. The brokers'
+    /// addresses stay.
     pub(crate) fn forget_cluster(&self) {
         let topics = std::mem::take(&mut *self.topics.write());
         for ByName(topic) in &topics.by_name {
@@ -309,7 +314,8 @@ impl Registry {
         self.min_frame_limit.store(word, Relaxed);
     }
 
-    /// Replaces the set of brokers. A broker that keeps its address keeps the settings that were read from it.
+    /// Replaces the set of brokers. A broker that keeps its address keeps the settings that were
+    /// read from it.
     pub(crate) fn learn_nodes(&self, all: Vec<(i32, HostPort)>) {
         let mut nodes = self.nodes.write();
         nodes.retain(|node_id, node| {
@@ -330,8 +336,8 @@ impl Registry {
         self.update_min_frame_limit();
     }
 
-    /// Returns a topic's limits at a broker (`None` for the one that was read last), if they were read at or after
-    /// `since`.
+    /// Returns a topic's limits at a broker (`None` for the one that was read last), if they were
+    /// read at or after `since`.
     pub(crate) fn limits(
         &self,
         topic: &Topic,
@@ -374,7 +380,8 @@ impl Registry {
         (word != LookupStatus::Present).then_some(word)
     }
 
-    /// Returns this broker's cached answer if it was requested at or after `since` (`None` for any time).
+    /// Returns this broker's cached answer if it was requested at or after `since` (`None` for any
+    /// time).
     pub(crate) fn word(
         &self,
         node_id: Option<i32>,
@@ -409,8 +416,8 @@ impl Registry {
     }
 }
 
-/// Returns whether no response has named the topic since `at`. A topic that was learned only from responses to clients
-/// has a grace period.
+/// Returns whether no response has named the topic since `at`. A topic that was learned only from
+/// responses to clients has a grace period.
 fn is_expired(topic: &Topic, at: Instant) -> bool {
     let ttl = if topic.is_from_clients() {
         CLIENT_TOPIC_TTL

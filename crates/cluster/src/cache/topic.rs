@@ -1,7 +1,7 @@
 //! A cached topic: its identity and the limits that were read last.
 //!
-//! Invariant: a `Topic` represents one incarnation of a topic. When the topic is deleted, or re-created under the same
-//! name, the old `Topic` is retired and never changes again.
+//! Invariant: a `Topic` represents one incarnation of a topic. When the topic is deleted, or
+//! re-created under the same name, the old `Topic` is retired and never changes again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +18,8 @@ use crate::cache::limits::BatchConfigs;
 use crate::cache::node::Node;
 use crate::clock;
 
-/// A topic of the cluster. Sessions hold a reference and check [`Topic::is_retired`] from time to time.
+/// A topic of the cluster. Sessions hold a reference and check [`Topic::is_retired`] from time to
+/// time.
 #[derive(Debug)]
 pub struct Topic {
     /// The name, shared with the registry.
@@ -29,8 +30,8 @@ pub struct Topic {
     pub is_internal: bool,
     partitions: AtomicI32,
     retired: AtomicBool,
-    /// Whether only responses to clients have named the topic: it is hidden from sizegate's principal, or was not
-    /// looked up yet.
+    /// Whether only responses to clients have named the topic: it is hidden from sizegate's
+    /// principal, or was not looked up yet.
     is_from_clients: AtomicBool,
     seen_at: AtomicInstant,
     read_at: AtomicInstant,
@@ -66,8 +67,9 @@ impl Topic {
 
     /// Returns the batch size limit and its source, as reported by the broker that was asked last.
     ///
-    /// Returns `None` if the limit has not been read or may not be read. Call `Cluster::read_limits` before refusing a
-    /// batch: this value may be stale, and the leader may have a different default.
+    /// Returns `None` if the limit has not been read or may not be read. Call
+    /// `Cluster::read_limits` before refusing a batch: this value may be stale, and the leader may
+    /// have a different default.
     #[inline]
     pub fn batch_limit(&self) -> Option<(u64, LimitSource)> {
         self.batch_limit_at(None)
@@ -96,7 +98,8 @@ impl Topic {
         }
     }
 
-    /// Returns the settings that were read last, from any broker, or `None` before the first response.
+    /// Returns the settings that were read last, from any broker, or `None` before the first
+    /// response.
     pub fn learned(&self) -> Option<Arc<TopicSettings>> {
         self.last_read.lock().clone()
     }
@@ -124,8 +127,8 @@ impl Topic {
         self.is_from_clients.store(is_from_clients, Relaxed);
     }
 
-    /// Records that Metadata named the topic. A topic only gains partitions, so a broker that reports fewer is behind.
-    /// Without an id, however, the topic may have been re-created.
+    /// Records that Metadata named the topic. A topic only gains partitions, so a broker that
+    /// reports fewer is behind. Without an id, however, the topic may have been re-created.
     pub(crate) fn mark_seen(&self, at: Instant, partitions: Option<i32>) {
         let is_old = self.seen_at.get().is_some_and(|seen| seen > at);
         if !is_old {
@@ -144,7 +147,8 @@ impl Topic {
         self.seen_at.get()
     }
 
-    /// Stores the configs from a request that was sent at `at`, unless newer ones are already stored.
+    /// Stores the configs from a request that was sent at `at`, unless newer ones are already
+    /// stored.
     pub(crate) fn learn(&self, answer: Arc<TopicSettings>, at: Instant) {
         let mut last_read = self.last_read.lock();
         self.is_denied.store(false, Relaxed);

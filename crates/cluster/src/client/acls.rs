@@ -58,8 +58,8 @@ pub(crate) fn network(host: &str) -> Option<IpNet> {
     host.parse().ok().or_else(address)
 }
 
-/// Returns the ACLs that name specific hosts. Those for every host (`*`, `0.0.0.0/0` and `::/0`) are omitted, because brokers
-/// apply them to sizegate's clients too.
+/// Returns the ACLs that name specific hosts. Those for every host (`*`, `0.0.0.0/0` and `::/0`)
+/// are omitted, because brokers apply them to sizegate's clients too.
 fn by_host(response: &DescribeAclsResponse) -> Vec<HostAcl> {
     let is_every_host =
         |host: &str| host == "*" || network(host).is_some_and(|network| network.prefix_len() == 0);

@@ -1,7 +1,8 @@
 //! Remembers the broker that was last seen to serve a connection without a login.
 //!
-//! Invariant: a health check vouches only for the broker that it reached. Brokers differ during a rolling change to SASL, and an
-//! address that no broker advertises may be a load balancer in front of several.
+//! Invariant: a health check vouches only for the broker that it reached. Brokers differ during a
+//! rolling change to SASL, and an address that no broker advertises may be a load balancer in front
+//! of several.
 
 use std::sync::Arc;
 

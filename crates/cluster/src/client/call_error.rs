@@ -108,7 +108,8 @@ fn join_errors(errors: &[CallError]) -> String {
 const LIMITS_HINT: &str = " (a broker also closes new connections above its max.connections.per.ip \
                            or the quota connection_creation_rate)";
 
-/// Returns [`LIMITS_HINT`] if the connection ended at its first request, and otherwise an empty string.
+/// Returns [`LIMITS_HINT`] if the connection ended at its first request, and otherwise an empty
+/// string.
 const fn limits_hint(api: ApiKey) -> &'static str {
     match api {
         ApiKey::ApiVersions => LIMITS_HINT,
@@ -132,7 +133,8 @@ const fn unsupported_hint(api: ApiKey) -> &'static str {
 }
 
 impl CallError {
-    /// Combines the errors of all brokers that were tried. A login that failed for the same reason is listed once.
+    /// Combines the errors of all brokers that were tried. A login that failed for the same reason
+    /// is listed once.
     pub(crate) fn combine(all: Vec<Self>) -> Self {
         let mut reasons = HashSet::new();
         let mut errors = Vec::new();
@@ -167,12 +169,14 @@ impl CallError {
         }
     }
 
-    /// Returns whether the broker may have closed an idle connection, in which case a new connection may succeed.
+    /// Returns whether the broker may have closed an idle connection, in which case a new
+    /// connection may succeed.
     pub(crate) const fn may_be_stale(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Closed { .. })
     }
 
-    /// Returns the server that ended the connection instead of answering Metadata, as a listener does before a login.
+    /// Returns the server that ended the connection instead of answering Metadata, as a listener
+    /// does before a login.
     pub(crate) fn closed_at_metadata(&self) -> Option<&HostPort> {
         match self {
             Self::Closed { peer, api, .. } | Self::Io { peer, api, .. } => {

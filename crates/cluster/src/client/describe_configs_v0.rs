@@ -1,5 +1,5 @@
-//! Translates between DescribeConfigs version 0 (Kafka 0.11 and 1.0) and the messages of kafka-protocol, which start at
-//! version 1.
+//! Translates between DescribeConfigs version 0 (Kafka 0.11 and 1.0) and the messages of
+//! kafka-protocol, which start at version 1.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::DescribeConfigsResponse;
@@ -25,8 +25,8 @@ pub(crate) fn downgrade_request(frame: &mut BytesMut) {
     }
 }
 
-/// Turns a response body of version 0 into one of version 1. As in Kafka's admin client, a value that is not a default
-/// counts as set on the resource itself.
+/// Turns a response body of version 0 into one of version 1. As in Kafka's admin client, a value
+/// that is not a default counts as set on the resource itself.
 pub(crate) fn upgrade_response(body: &[u8]) -> Result<Bytes, Malformed> {
     let r = &mut Reader::new(body);
     r.int32("throttle_time_ms")?;
@@ -78,8 +78,8 @@ mod tests {
 
     use super::*;
 
-    /// A v0 response, encoded according to Kafka 1.0's protocol guide. The topic `t` has the override `a=1` and the default
-    /// `b=2`.
+    /// A v0 response, encoded according to Kafka 1.0's protocol guide. The topic `t` has the
+    /// override `a=1` and the default `b=2`.
     const RESPONSE: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\xff\xff\x02\0\x01t\0\0\0\x02\
         \0\x01a\0\x011\0\0\0\0\x01b\0\x012\0\x01\0";
 

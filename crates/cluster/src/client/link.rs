@@ -23,14 +23,16 @@ use crate::clock;
 use crate::generation::Generation;
 use crate::timeouts::CHECK_TIMEOUT;
 
-/// The maximum size of a Metadata response. A million partitions take about 45 MB. It is read in place, not decoded.
+/// The maximum size of a Metadata response. A million partitions take about 45 MB. It is read in
+/// place, not decoded.
 const MAX_METADATA_BYTES: u32 = 256 << 20;
 
-/// The fraction of a SASL session's lifetime after which the link re-authenticates. Java clients use 85 to 95 %.
+/// The fraction of a SASL session's lifetime after which the link re-authenticates. Java clients
+/// use 85 to 95 %.
 const REAUTHENTICATE_AFTER: f64 = 0.85;
 
-/// The minimum interval between logins with a token. Sessions shrink as a token that cannot be renewed nears its expiry,
-/// and Kafka refuses more than one re-authentication per second.
+/// The minimum interval between logins with a token. Sessions shrink as a token that cannot be
+/// renewed nears its expiry, and Kafka refuses more than one re-authentication per second.
 const MIN_TOKEN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An authenticated connection to one broker, with one request in flight at a time.
@@ -67,8 +69,8 @@ impl Link {
         Ok(link)
     }
 
-    /// Connects without a login, and checks that the server answers ApiVersions as a broker does. A KRaft controller does not
-    /// offer Metadata.
+    /// Connects without a login, and checks that the server answers ApiVersions as a broker does. A
+    /// KRaft controller does not offer Metadata.
     pub(crate) async fn open_anonymously(
         connector: &Connector,
         to: HostPort,
@@ -85,7 +87,8 @@ impl Link {
         self
     }
 
-    /// Records the results of Metadata requests in `rejections`, and sends none while the address is paused.
+    /// Records the results of Metadata requests in `rejections`, and sends none while the address
+    /// is paused.
     pub(crate) fn with_rejections(mut self, rejections: &Arc<Rejections>) -> Self {
         self.rejections = Some(Arc::clone(rejections));
         self
@@ -112,8 +115,8 @@ impl Link {
         self.connection.supports(api, version)
     }
 
-    /// Sends a request and waits for its response until `deadline`. The caller must check the error codes in the
-    /// response.
+    /// Sends a request and waits for its response until `deadline`. The caller must check the error
+    /// codes in the response.
     ///
     /// Only the APIs whose responses [`shape`](super::shape) can validate are supported.
     pub(crate) async fn call<R: Request>(
@@ -125,7 +128,8 @@ impl Link {
         self.connection.call_decoded(request, deadline).await
     }
 
-    /// Sends a Produce request for one partition, with `records` in place of its empty ones. They are not copied.
+    /// Sends a Produce request for one partition, with `records` in place of its empty ones. They
+    /// are not copied.
     pub(crate) async fn produce(
         &mut self,
         request: &ProduceRequest,
@@ -138,8 +142,8 @@ impl Link {
             .await
     }
 
-    /// Sends a Metadata request and validates the response, which is then read in place. While the address is paused,
-    /// this sends nothing and fails as the last request did.
+    /// Sends a Metadata request and validates the response, which is then read in place. While the
+    /// address is paused, this sends nothing and fails as the last request did.
     pub(crate) async fn metadata(
         &mut self,
         request: &MetadataRequest,
@@ -182,7 +186,8 @@ impl Link {
         self.metadata(&request, deadline).await
     }
 
-    /// Returns the id of the broker's cluster. Sends a Metadata request only if this link has had no such response yet.
+    /// Returns the id of the broker's cluster. Sends a Metadata request only if this link has had
+    /// no such response yet.
     pub(crate) async fn cluster_id(
         &mut self,
         deadline: Instant,
@@ -193,7 +198,8 @@ impl Link {
         Ok(self.cluster_id.clone().flatten())
     }
 
-    /// Sends a Fetch request in exactly `version`, and reads the length of its response. [`Link::finish_fetch`] must follow.
+    /// Sends a Fetch request in exactly `version`, and reads the length of its response.
+    /// [`Link::finish_fetch`] must follow.
     pub(crate) async fn start_fetch(
         &mut self,
         request: &FetchRequest,

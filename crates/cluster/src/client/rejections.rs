@@ -1,4 +1,5 @@
-//! Pauses the Metadata requests without a login to a listener that keeps closing the connection instead of answering them.
+//! Pauses the Metadata requests without a login to a listener that keeps closing the connection
+//! instead of answering them.
 //!
 //! A listener that requires SASL does that, and its broker logs a failed login each time.
 
@@ -11,8 +12,9 @@ use sizegate_protocol::count::Count as _;
 
 /// The number of consecutive closes after which an address is paused.
 const MAX_CLOSES: u64 = 5;
-/// The time for which the closes must continue if the cluster has answered without a login before. A broker that restarts
-/// closes connections too, and a pause would then turn off the control plane for minutes.
+/// The time for which the closes must continue if the cluster has answered without a login before.
+/// A broker that restarts closes connections too, and a pause would then turn off the control plane
+/// for minutes.
 const RESTART_GRACE: Duration = Duration::from_mins(1);
 /// The interval between the requests to a paused address.
 const PAUSE: Duration = Duration::from_mins(5);
@@ -72,7 +74,8 @@ impl Rejections {
         state.streaks.remove(address);
     }
 
-    /// Records that the address did not even answer ApiVersions. Its broker may return with other listeners.
+    /// Records that the address did not even answer ApiVersions. Its broker may return with other
+    /// listeners.
     pub(crate) fn record_outage(&self, address: &HostPort) {
         self.0.lock().streaks.remove(address);
     }
@@ -96,8 +99,9 @@ mod tests {
         }
     }
 
-    /// Tries to send one request per second to a listener that always closes the connection. Returns the seconds at which
-    /// the listener's address was not paused, so that a request was sent.
+    /// Tries to send one request per second to a listener that always closes the connection.
+    /// Returns the seconds at which the listener's address was not paused, so that a request was
+    /// sent.
     fn requests_in(rejections: &Rejections, start: Instant, seconds: u64) -> Vec<u64> {
         let is_sent = |second: &u64| {
             let now = start + Duration::from_secs(*second);

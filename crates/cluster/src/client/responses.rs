@@ -1,5 +1,6 @@
-//! Parsers that read responses in place instead of decoding them: Metadata, because the list of a whole cluster is
-//! large, and ApiVersions, because it arrives before anything is known about the peer.
+//! Parsers that read responses in place instead of decoding them: Metadata, because the list of a
+//! whole cluster is large, and ApiVersions, because it arrives before anything is known about the
+//! peer.
 
 use std::collections::HashMap;
 
@@ -14,15 +15,16 @@ use sizegate_protocol::wire::probe::WriteAccess;
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 use uuid::Uuid;
 
-/// The errors that mean a missing permission. Others, such as `ClusterConfigNotAllowed`, are reported as they are.
+/// The errors that mean a missing permission. Others, such as `ClusterConfigNotAllowed`, are
+/// reported as they are.
 pub(crate) const AUTHORIZATION_ERRORS: [i16; 2] =
     [TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
 
 /// The errors with which a service says that it does not offer a request.
 pub(crate) const NOT_OFFERED_ERRORS: [i16; 2] = [INVALID_REQUEST, UNSUPPORTED_VERSION];
 
-/// The supported Metadata versions. v4 is the oldest that cannot create topics (Kafka 0.11), v10 adds topic ids, v12
-/// adds lookups by id, and v13 is the newest in Kafka 4.4.
+/// The supported Metadata versions. v4 is the oldest that cannot create topics (Kafka 0.11), v10
+/// adds topic ids, v12 adds lookups by id, and v13 is the newest in Kafka 4.4.
 pub(crate) const METADATA_VERSIONS: (i16, i16) = (4, 13);
 
 /// The first flexible version of Metadata.
@@ -47,8 +49,8 @@ pub(crate) fn throttle_time(ms: i32) -> std::time::Duration {
     std::time::Duration::from_millis(ms.max(0).unsigned_abs().into())
 }
 
-/// Returns whether the broker rejected the version of an ApiVersions request. It then responds in v0 with
-/// `UNSUPPORTED_VERSION`.
+/// Returns whether the broker rejected the version of an ApiVersions request. It then responds in
+/// v0 with `UNSUPPORTED_VERSION`.
 pub(crate) fn is_unsupported_version(body: &[u8]) -> bool {
     body.starts_with(&UNSUPPORTED_VERSION.to_be_bytes())
 }
@@ -56,7 +58,8 @@ pub(crate) fn is_unsupported_version(body: &[u8]) -> bool {
 /// The minimum and maximum version by API key.
 pub(crate) type Versions = HashMap<i16, (i16, i16)>;
 
-/// Parses the error code and the versions of an ApiVersions response, v0 or v3. Anything after the list is ignored.
+/// Parses the error code and the versions of an ApiVersions response, v0 or v3. Anything after the
+/// list is ignored.
 pub(crate) fn read_api_versions(body: &[u8], version: i16) -> Result<(i16, Versions), Malformed> {
     let r = &mut Reader::new(body);
     let flexible = version >= 3;
@@ -123,7 +126,8 @@ impl<'a> MetadataTopic<'a> {
             .map(|partition| (partition.index, partition.leader))
     }
 
-    /// Returns the number of replicas that every partition has. One that is being reassigned has more.
+    /// Returns the number of replicas that every partition has. One that is being reassigned has
+    /// more.
     pub(crate) fn replication_factor(&self) -> Option<u64> {
         let replicas = self.each_partition().map(|partition| partition.replicas);
         replicas.min().filter(|count| *count > 0)
@@ -136,8 +140,8 @@ impl<'a> MetadataTopic<'a> {
         (0..self.partitions).map_while(move |_| read_partition(&mut r, version).ok())
     }
 
-    /// Returns the topic if the entry shows that it exists. Errors of its partitions, such as a missing leader, are
-    /// ignored.
+    /// Returns the topic if the entry shows that it exists. Errors of its partitions, such as a
+    /// missing leader, are ignored.
     pub(crate) fn existing(&self) -> Option<TopicMetadata<'a>> {
         match self.error_code {
             UNKNOWN_TOPIC_OR_PARTITION

@@ -1,4 +1,5 @@
-//! Authenticates to a broker: SaslHandshake, then the mechanism's own messages in SaslAuthenticate (KIP-152).
+//! Authenticates to a broker: SaslHandshake, then the mechanism's own messages in SaslAuthenticate
+//! (KIP-152).
 
 mod aws_credentials;
 mod client_credentials;
@@ -27,8 +28,8 @@ use crate::client::connection::Connection;
 use crate::client::responses::failure_name;
 use crate::client::scram::{ClientFirst, Hash};
 
-/// Returns whether the listener requires SASL: one that does not answers any handshake with `ILLEGAL_SASL_STATE`.
-/// The connection must not have logged in.
+/// Returns whether the listener requires SASL: one that does not answers any handshake with
+/// `ILLEGAL_SASL_STATE`. The connection must not have logged in.
 pub(crate) async fn is_required(
     connection: &mut Connection,
     deadline: Instant,
@@ -39,7 +40,8 @@ pub(crate) async fn is_required(
     Ok(response.error_code != ILLEGAL_SASL_STATE)
 }
 
-/// Authenticates the connection. Returns the session's lifetime in milliseconds, or 0 if it does not expire.
+/// Authenticates the connection. Returns the session's lifetime in milliseconds, or 0 if it does
+/// not expire.
 pub(crate) async fn authenticate(
     connection: &mut Connection,
     sasl: &Sasl,
@@ -104,7 +106,8 @@ async fn oauthbearer(
     bearer: &Bearer,
     deadline: Instant,
 ) -> Result<i64, CallError> {
-    // The token comes first, so that a failure to get one leaves a session that is logged in usable.
+    // The token comes first, so that a failure to get one leaves a session that is logged in
+    // usable.
     let cache = TokenCache::of(&bearer.source);
     let token = cache.token(deadline).await;
     let token = token.map_err(|error| failed(connection, sasl, &error.to_string()))?;
@@ -149,7 +152,8 @@ async fn scram(
     Ok(lifetime_ms)
 }
 
-/// Sends one message of the mechanism. Returns the broker's message and the session's lifetime in milliseconds.
+/// Sends one message of the mechanism. Returns the broker's message and the session's lifetime in
+/// milliseconds.
 async fn send(
     connection: &mut Connection,
     sasl: &Sasl,

@@ -1,7 +1,8 @@
-//! A SCRAM client (RFC 5802, RFC 7677) that matches Kafka: no channel binding and no SASLprep, because Kafka's
-//! `ScramFormatter` uses the UTF-8 bytes unchanged.
+//! A SCRAM client (RFC 5802, RFC 7677) that matches Kafka: no channel binding and no SASLprep,
+//! because Kafka's `ScramFormatter` uses the UTF-8 bytes unchanged.
 //!
-//! Invariant: the server must prove that it also knows the password before anything else is sent to it.
+//! Invariant: the server must prove that it also knows the password before anything else is sent to
+//! it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -16,7 +17,8 @@ use uuid::Uuid;
 /// The minimum that Kafka's brokers and clients accept (`ScramMechanism.minIterations`).
 const MIN_ITERATIONS: u32 = 4_096;
 
-/// A bound on the computation that a server can demand. Kafka's tools use at most 16,384 iterations.
+/// A bound on the computation that a server can demand. Kafka's tools use at most 16,384
+/// iterations.
 const MAX_ITERATIONS: u32 = 131_072;
 
 /// The hash of a SCRAM mechanism.

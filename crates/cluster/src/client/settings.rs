@@ -1,4 +1,5 @@
-//! Lists the configs that are requested for topics and brokers, and parses a DescribeConfigs response.
+//! Lists the configs that are requested for topics and brokers, and parses a DescribeConfigs
+//! response.
 //!
 //! Invariant: a size keeps its whole chain of synonyms, as far as the broker reports it.
 
@@ -20,7 +21,8 @@ pub(crate) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 3_600_000;
 
-/// The configs to request for a topic or a broker, each with the function that stores it in the facts.
+/// The configs to request for a topic or a broker, each with the function that stores it in the
+/// facts.
 pub(crate) struct Table<Facts: 'static>(&'static [Row<Facts>]);
 
 type Row<Facts> = (&'static str, fn(&mut Facts, &DescribeConfigsResourceResult));
@@ -74,8 +76,8 @@ pub(crate) const BROKER: Table<BrokerFacts> = Table(&[
     ("fetch.max.bytes", |broker, config| {
         broker.fetch_max_bytes = setting(config, number)
     }),
-    // A topic's synonyms include these defaults only if they are set in milliseconds. Later rows override earlier ones, so the
-    // smallest unit that is set applies.
+    // A topic's synonyms include these defaults only if they are set in milliseconds. Later rows
+    // override earlier ones, so the smallest unit that is set applies.
     ("log.retention.hours", |broker, config| {
         set_time(&mut broker.default_retention.retention_ms, config, HOUR_MS)
     }),
@@ -116,7 +118,8 @@ impl<Facts> Table<Facts> {
     }
 }
 
-/// The settings of the topics in one response. Most topics have identical settings, and share one copy.
+/// The settings of the topics in one response. Most topics have identical settings, and share one
+/// copy.
 #[derive(Default)]
 pub(crate) struct SharedSettings(HashSet<Arc<TopicSettings>>);
 
@@ -155,8 +158,8 @@ pub(crate) fn number<T: FromStr>(value: &str) -> Option<T> {
     value.parse().ok()
 }
 
-/// Parses only the effective value. A broker's synonyms for durations use other units, so their chain is not
-/// comparable.
+/// Parses only the effective value. A broker's synonyms for durations use other units, so their
+/// chain is not comparable.
 fn effective<T: Copy>(
     config: &DescribeConfigsResourceResult,
     read: fn(&str) -> Option<T>,
@@ -168,7 +171,8 @@ fn effective<T: Copy>(
     ))
 }
 
-/// Parses a config with the values that it overrides. A broker may list the effective value as a synonym too.
+/// Parses a config with the values that it overrides. A broker may list the effective value as a
+/// synonym too.
 pub(crate) fn setting<T: Copy>(
     config: &DescribeConfigsResourceResult,
     read: fn(&str) -> Option<T>,

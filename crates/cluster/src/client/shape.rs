@@ -1,8 +1,9 @@
-//! Validates a response before kafka-protocol decodes it. That decoder only limits an array's count to the remaining bytes, so a
-//! false count would make it reserve over a hundred bytes for each of them.
+//! Validates a response before kafka-protocol decodes it. That decoder only limits an array's count
+//! to the remaining bytes, so a false count would make it reserve over a hundred bytes for each of
+//! them.
 //!
-//! Invariant: a response passes only if every array element and byte that it declares is present. Validation allocates
-//! nothing. An API without a shape in this module is never decoded.
+//! Invariant: a response passes only if every array element and byte that it declares is present.
+//! Validation allocates nothing. An API without a shape in this module is never decoded.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
@@ -41,8 +42,9 @@ const fn since(version: i16, name: &'static str, kind: FieldType) -> ShapeField 
     }
 }
 
-/// The supported responses. Versions with tagged fields that kafka-protocol knows must not be listed: it decodes those
-/// fields regardless of their declared size, so skipping over them proves nothing.
+/// The supported responses. Versions with tagged fields that kafka-protocol knows must not be
+/// listed: it decodes those fields regardless of their declared size, so skipping over them proves
+/// nothing.
 const SHAPES: &[Shape] = &[
     Shape {
         api: ApiKey::SaslHandshake,
@@ -276,7 +278,8 @@ const SHAPES: &[Shape] = &[
     },
 ];
 
-/// Returns the versions of an API whose responses can be validated, or `None` if the API has no shape.
+/// Returns the versions of an API whose responses can be validated, or `None` if the API has no
+/// shape.
 pub(crate) fn versions(api: ApiKey) -> Option<(i16, i16)> {
     shape(api).map(|shape| shape.versions)
 }

@@ -1,5 +1,5 @@
-//! Collects the facts that `check --cluster` needs to tell whether clients reach the right brokers with the right
-//! permissions.
+//! Collects the facts that `check --cluster` needs to tell whether clients reach the right brokers
+//! with the right permissions.
 
 use std::sync::Arc;
 
@@ -20,13 +20,15 @@ use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 use crate::topology::Source;
 
 impl Cluster {
-    /// Asks each bootstrap server for its cluster id, and any broker for its ACLs. Leaves out servers that do not
-    /// answer, and notes in `facts.omitted` which ACLs could not be listed. Works without [`Cluster::run`].
+    /// Asks each bootstrap server for its cluster id, and any broker for its ACLs. Leaves out
+    /// servers that do not answer, and notes in `facts.omitted` which ACLs could not be listed.
+    /// Works without [`Cluster::run`].
     pub async fn survey_access(&self, facts: &mut ClusterFacts) {
         let servers = self.0.control_plane.bootstrap_servers(Source::ControlPlane);
         let servers = servers.iter();
         let ids = servers.map(async |server| Some((server.clone(), self.id_at(server).await?)));
-        // The proxy reads only the Deny ACLs, so they are listed separately, in case the Allow ACLs exceed the response limit.
+        // The proxy reads only the Deny ACLs, so they are listed separately, in case the Allow ACLs
+        // exceed the response limit.
         let (ids, denying, allowing) =
             tokio::join!(join_all(ids), self.list_acls(DENY), self.list_acls(ALLOW));
         facts.cluster_ids = ids.into_iter().flatten().collect();
@@ -94,7 +96,8 @@ impl Cluster {
         Ok(denied)
     }
 
-    /// Sends ApiVersions through `connector`, the one that sessions use. Returns the error if no broker answers.
+    /// Sends ApiVersions through `connector`, the one that sessions use. Returns the error if no
+    /// broker answers.
     pub async fn client_connection_error(&self, connector: Connector) -> Option<String> {
         let control_plane = &self.0.control_plane;
         let connector = connector.with_own(Arc::clone(control_plane.connector.own()));
@@ -105,8 +108,9 @@ impl Cluster {
         Some(CallError::combine(answered.err()?).to_string())
     }
 
-    /// Asks each bootstrap server of the clients' listener for its cluster id through `connector`, the one that
-    /// sessions use, if the control plane uses another listener. Leaves out servers that require a login.
+    /// Asks each bootstrap server of the clients' listener for its cluster id through `connector`,
+    /// the one that sessions use, if the control plane uses another listener. Leaves out servers
+    /// that require a login.
     pub async fn client_cluster_ids(&self, connector: &Connector) -> Vec<(HostPort, String)> {
         let control_plane = &self.0.control_plane;
         if !control_plane.topology.has_own_listener {

@@ -1,6 +1,8 @@
-//! Changes topic configs for `align --apply`, the only command that does so, and validates them for `explain --set`.
+//! Changes topic configs for `align --apply`, the only command that does so, and validates them for
+//! `explain --set`.
 //!
-//! Invariant: all changes to one topic go in one request, and every topic that was not changed is reported.
+//! Invariant: all changes to one topic go in one request, and every topic that was not changed is
+//! reported.
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -43,8 +45,8 @@ pub struct AlterFailure {
 }
 
 impl Cluster {
-    /// Sets topic configs, each topic's in one request, and returns the topics that were not altered. With
-    /// `validate_only`, nothing is changed.
+    /// Sets topic configs, each topic's in one request, and returns the topics that were not
+    /// altered. With `validate_only`, nothing is changed.
     ///
     /// # Errors
     /// No broker responded, or the connection failed. It is then unknown which changes were made.
@@ -99,8 +101,9 @@ impl Cluster {
         Ok(failed)
     }
 
-    /// Asks whether a topic could get these configs, or be created with them, and changes nothing. A config without a value
-    /// is removed. The inner result is the broker's objection, or an error that says nothing about the configs.
+    /// Asks whether a topic could get these configs, or be created with them, and changes nothing.
+    /// A config without a value is removed. The inner result is the broker's objection, or an error
+    /// that says nothing about the configs.
     ///
     /// # Errors
     /// No broker responded, or it does not support the request.

@@ -1,4 +1,5 @@
-//! Describes the APIs and versions that a broker offers and sizegate does not support, for `check --cluster`.
+//! Describes the APIs and versions that a broker offers and sizegate does not support, for
+//! `check --cluster`.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_net::deadline_in;

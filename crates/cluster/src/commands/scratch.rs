@@ -1,5 +1,5 @@
-//! Sends the requests of `probe`: it creates a scratch topic, produces single batches and returns the broker's
-//! responses. A batch that the leader has accepted or rejected is never resent.
+//! Sends the requests of `probe`: it creates a scratch topic, produces single batches and returns
+//! the broker's responses. A batch that the leader has accepted or rejected is never resent.
 
 use std::time::Duration;
 
@@ -28,13 +28,14 @@ use crate::handle::Cluster;
 use crate::handle::lookup::{LimitsError, Lookup};
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 
-/// The maximum number of attempts while a new topic propagates: not every broker knows it yet, and its leader may not
-/// be ready.
+/// The maximum number of attempts while a new topic propagates: not every broker knows it yet, and
+/// its leader may not be ready.
 const MAX_ATTEMPTS: u32 = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const TIMEOUT_MS: i32 = 15_000;
 
-/// The topic configs that decide whether a batch is accepted, and those that a rule checks when a topic is created.
+/// The topic configs that decide whether a batch is accepted, and those that a rule checks when a
+/// topic is created.
 const COPIED_CONFIGS: [&str; 6] = [
     "max.message.bytes",
     "max.decompressed.message.bytes",
@@ -57,7 +58,8 @@ pub struct ProbeResponse {
 }
 
 impl Cluster {
-    /// Reads the overrides that a scratch topic needs to have the limits of `model`. The inner error is the broker's.
+    /// Reads the overrides that a scratch topic needs to have the limits of `model`. The inner
+    /// error is the broker's.
     pub async fn configs_for_probe(
         &self,
         model: &str,
@@ -84,7 +86,8 @@ impl Cluster {
         }))
     }
 
-    /// Creates a topic with one partition and these overrides, and waits until brokers know it. The inner error is the broker's.
+    /// Creates a topic with one partition and these overrides, and waits until brokers know it. The
+    /// inner error is the broker's.
     pub async fn create_probe_topic(
         &self,
         name: &str,
@@ -118,8 +121,8 @@ impl Cluster {
         Ok(outcome(code, message))
     }
 
-    /// Waits until brokers know a new topic. The cluster acknowledges its creation earlier, and until then brokers
-    /// report the topic or its configs as unknown.
+    /// Waits until brokers know a new topic. The cluster acknowledges its creation earlier, and
+    /// until then brokers report the topic or its configs as unknown.
     async fn wait_until_known(&self, name: &str) {
         for _ in 0..MAX_ATTEMPTS {
             let is_unknown = match self.find_topic(name).await {
@@ -158,7 +161,8 @@ impl Cluster {
         Ok(outcome(code, None))
     }
 
-    /// Sends one batch to partition 0. Retries only if the broker is not the leader or does not know the topic yet.
+    /// Sends one batch to partition 0. Retries only if the broker is not the leader or does not
+    /// know the topic yet.
     ///
     /// # Errors
     /// The connection failed, so the outcome of the batch is unknown.

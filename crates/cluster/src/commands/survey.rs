@@ -1,7 +1,7 @@
 //! Reads the size settings of all topics and brokers for `check --cluster`, `align` and `explain`.
 //!
-//! Invariants: requests are paged. Anything that could not be read is reported, with the ACL to grant if a permission
-//! is missing, and is never mistaken for a default.
+//! Invariants: requests are paged. Anything that could not be read is reported, with the ACL to
+//! grant if a permission is missing, and is never mistaken for a default.
 
 mod replication;
 
@@ -38,7 +38,8 @@ use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 /// The topics that a survey reads.
 #[derive(Debug, Clone, Copy)]
 pub enum TopicSelection<'a> {
-    /// All visible topics. Each of these names that is not among them is classified as hidden or absent.
+    /// All visible topics. Each of these names that is not among them is classified as hidden or
+    /// absent.
     All(&'a [String]),
     /// Only these topics.
     Named(&'a [String]),
@@ -48,7 +49,8 @@ impl Cluster {
     /// Reads the current settings of topics and brokers. Works without [`Cluster::run`].
     ///
     /// # Errors
-    /// No broker responded, or the connection failed. Missing permissions are reported in the result instead.
+    /// No broker responded, or the connection failed. Missing permissions are reported in the
+    /// result instead.
     pub async fn survey(
         &self,
         wanted: TopicSelection<'_>,
@@ -88,7 +90,8 @@ impl Cluster {
         Ok(facts)
     }
 
-    /// Returns those of these topics that the login may not describe. The broker does not say whether they exist.
+    /// Returns those of these topics that the login may not describe. The broker does not say
+    /// whether they exist.
     ///
     /// # Errors
     /// No broker responded, or the connection failed.
@@ -125,7 +128,8 @@ impl Cluster {
         }
     }
 
-    /// Lists those of the absent topics whose configs sizegate could not read once they exist. Kafka checks the permission first.
+    /// Lists those of the absent topics whose configs sizegate could not read once they exist.
+    /// Kafka checks the permission first.
     ///
     /// # Errors
     /// No broker responded, or the connection failed.
@@ -170,8 +174,9 @@ impl Cluster {
         })
     }
 
-    /// Lists the topics into which brokers may copy the records that share groups reject (KIP-1191). A topic whose configs
-    /// cannot be read counts if it has the default prefix of such topics.
+    /// Lists the topics into which brokers may copy the records that share groups reject
+    /// (KIP-1191). A topic whose configs cannot be read counts if it has the default prefix of such
+    /// topics.
     ///
     /// # Errors
     /// No broker responded, or the connection failed.
@@ -225,7 +230,8 @@ impl Cluster {
         Ok(metadata.cluster_id().map(str::to_owned))
     }
 
-    /// Lists the names of all visible topics except Kafka's internal ones. Works without [`Cluster::run`].
+    /// Lists the names of all visible topics except Kafka's internal ones. Works without
+    /// [`Cluster::run`].
     ///
     /// # Errors
     /// No broker responded, or the connection failed.
@@ -286,7 +292,8 @@ async fn add_named_topics(
 ) -> Result<Nodes, CallError> {
     let mut nodes = Vec::new();
     let hidden_before = facts.hidden.len();
-    // An empty list returns only the brokers. It means all topics only in versions that are not used here.
+    // An empty list returns only the brokers. It means all topics only in versions that are not
+    // used here.
     for page in names
         .chunks(TOPICS_PER_REQUEST)
         .chain(names.is_empty().then_some(names))

@@ -1,7 +1,8 @@
-//! Asks the bootstrap servers which cluster they belong to, and supplies their answers as an event. Logs the failures that
-//! only a new connection reveals.
+//! Asks the bootstrap servers which cluster they belong to, and supplies their answers as an event.
+//! Logs the failures that only a new connection reveals.
 //!
-//! Invariant: no Metadata request is sent to a listener that is known to require a login which sizegate lacks.
+//! Invariant: no Metadata request is sent to a listener that is known to require a login which
+//! sizegate lacks.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -25,7 +26,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(250);
 /// The answers of one listener's bootstrap servers.
 type Answers = Vec<Result<Report, CallError>>;
 
-/// Probes twice per refresh interval, and on request. `connector` is the one that sessions use. Never returns.
+/// Probes twice per refresh interval, and on request. `connector` is the one that sessions use.
+/// Never returns.
 pub(crate) async fn run(control_plane: &ControlPlane, connector: &Connector) {
     let mut were_silent = [false; 2];
     let mut has_login_failed = false;
@@ -52,7 +54,8 @@ pub(crate) async fn run(control_plane: &ControlPlane, connector: &Connector) {
     }
 }
 
-/// Asks the bootstrap servers that connections of this kind use, if that is possible and can tell anything new.
+/// Asks the bootstrap servers that connections of this kind use, if that is possible and can tell
+/// anything new.
 async fn ask(control_plane: &ControlPlane, source: Source, connector: &Connector) -> Answers {
     let status = &control_plane.status;
     let topology = &control_plane.topology;
@@ -85,7 +88,8 @@ async fn ask(control_plane: &ControlPlane, source: Source, connector: &Connector
     };
     let servers = control_plane.bootstrap_servers(source);
     let answers: Answers = join_all(servers.iter().map(ask)).await;
-    // The health check of a busy replica does not reach these servers, but its clients will once it is idle.
+    // The health check of a busy replica does not reach these servers, but its clients will once it
+    // is idle.
     for (to, answer) in servers.iter().zip(&answers) {
         match answer {
             Ok(_) => control_plane.ranking(source).restore(to),
@@ -95,7 +99,8 @@ async fn ask(control_plane: &ControlPlane, source: Source, connector: &Connector
     answers
 }
 
-/// Logs when the bootstrap servers stop answering although the cluster runs, and when they answer again.
+/// Logs when the bootstrap servers stop answering although the cluster runs, and when they answer
+/// again.
 async fn report_silence(
     control_plane: &ControlPlane,
     answers: &Answers,
@@ -124,7 +129,8 @@ async fn report_silence(
     }
 }
 
-/// Logs when sizegate's own login fails although its open connection still works, and when the login works again.
+/// Logs when sizegate's own login fails although its open connection still works, and when the
+/// login works again.
 async fn report_login(control_plane: &ControlPlane, answers: &Answers, has_failed: &mut bool) {
     // A failed refresh logs its own cause.
     if control_plane.sasl.load().is_none() || !control_plane.status.is_up() {
@@ -157,7 +163,8 @@ async fn report_login(control_plane: &ControlPlane, answers: &Answers, has_faile
 
 /// Tests whether any of these brokers answers ApiVersions, which needs no login.
 async fn check(mut brokers: Vec<HostPort>, connector: &Connector) -> KnownBrokers {
-    // All but the best are tried together, so that the answer does not take a second for each dead broker.
+    // All but the best are tried together, so that the answer does not take a second for each dead
+    // broker.
     let others = brokers.split_off(brokers.len().min(1));
     let groups = [brokers, others]
         .into_iter()

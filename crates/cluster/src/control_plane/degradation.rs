@@ -75,7 +75,8 @@ pub(crate) const fn diverting(is_final: bool) -> DisabledFeature {
     }
 }
 
-/// Lists the features of this configuration that need the control plane, except [`diverting`], which a reload can change.
+/// Lists the features of this configuration that need the control plane, except [`diverting`],
+/// which a reload can change.
 pub(crate) fn dependent_features(config: &Config) -> Vec<DisabledFeature> {
     let mut features = vec![LEARNED_LIMITS, FAMILIES, CONFIG_LOOKUPS];
     if config.claim_check.is_some() {

@@ -1,4 +1,5 @@
-//! Reads the size limits and the retention of a page of topics from one broker with DescribeConfigs.
+//! Reads the size limits and the retention of a page of topics from one broker with
+//! DescribeConfigs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,7 +43,8 @@ pub(crate) enum DescribeOutcome {
 }
 
 impl ControlPlane {
-    /// Returns the configs of topics or brokers, without the limits that this cluster reports but does not enforce.
+    /// Returns the configs of topics or brokers, without the limits that this cluster reports but
+    /// does not enforce.
     pub(crate) async fn describe_configs(
         &self,
         link: &mut Link,
@@ -81,8 +83,8 @@ impl ControlPlane {
     }
 }
 
-/// Reads the limits of `topics` (at most [`TOPICS_PER_REQUEST`]) from one broker. Stores them in the topics, and the broker's
-/// defaults in its node. The outcomes are in the order of `topics`.
+/// Reads the limits of `topics` (at most [`TOPICS_PER_REQUEST`]) from one broker. Stores them in
+/// the topics, and the broker's defaults in its node. The outcomes are in the order of `topics`.
 pub(crate) async fn describe(
     link: &mut Link,
     control_plane: &ControlPlane,

@@ -1,6 +1,7 @@
 //! Passes events to the [`Topology`], and carries out its actions.
 //!
-//! Invariant: the lock is held until the actions are done, so that no response of the old cluster is learned during a move.
+//! Invariant: the lock is held until the actions are done, so that no response of the old cluster
+//! is learned during a move.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -50,7 +51,8 @@ impl SharedTopology {
         }
     }
 
-    /// Locks the state for a query, or to record a connection's result in a ranking. Events go to [`ControlPlane::handle`].
+    /// Locks the state for a query, or to record a connection's result in a ranking. Events go to
+    /// [`ControlPlane::handle`].
     pub(crate) fn lock(&self) -> MutexGuard<'_, Topology> {
         self.state.lock()
     }
@@ -78,7 +80,8 @@ pub(crate) fn report_of(source: Source, link: &Link, metadata: &Metadata) -> Rep
 
 /// The part of an outcome that the event's sender must act on.
 pub(crate) struct Reply {
-    /// The generation that the event's response belongs to, or the reason why nothing of it may be used.
+    /// The generation that the event's response belongs to, or the reason why nothing of it may be
+    /// used.
     pub(crate) admission: Result<Generation, CallError>,
     pub(crate) brokers_to_check: Option<Vec<HostPort>>,
 }
@@ -108,8 +111,9 @@ impl ControlPlane {
         }
     }
 
-    /// Records the cluster id and the live brokers, which every Metadata response lists. Call it before using the rest of
-    /// the response, and use nothing if it fails: the response then belongs to another cluster.
+    /// Records the cluster id and the live brokers, which every Metadata response lists. Call it
+    /// before using the rest of the response, and use nothing if it fails: the response then
+    /// belongs to another cluster.
     pub(crate) fn learn_nodes(&self, link: &Link, metadata: &Metadata) -> Result<(), CallError> {
         let report = report_of(Source::ControlPlane, link, metadata);
         self.handle(Event::Response(&report)).admission.map(drop)

@@ -1,9 +1,9 @@
-//! Tracks each broker's maximum request size, `socket.request.max.bytes`. A broker closes the connection on a larger
-//! request without an error, and clients then resend it for minutes.
+//! Tracks each broker's maximum request size, `socket.request.max.bytes`. A broker closes the
+//! connection on a larger request without an error, and clients then resend it for minutes.
 //!
-//! The setting is static, so a value holds until the broker restarts. It is read again before a request is refused
-//! because of it ([`crate::Cluster::read_frame_limit`]). A request below the smallest limit of any broker costs one atomic
-//! load.
+//! The setting is static, so a value holds until the broker restarts. It is read again before a
+//! request is refused because of it ([`crate::Cluster::read_frame_limit`]). A request below the
+//! smallest limit of any broker costs one atomic load.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +44,8 @@ pub(crate) async fn run(control_plane: Arc<ControlPlane>) {
     }
 }
 
-/// Reads the limit of one broker. The cached limit becomes unknown if the broker denies the request, and stays if the broker
-/// does not respond.
+/// Reads the limit of one broker. The cached limit becomes unknown if the broker denies the
+/// request, and stays if the broker does not respond.
 pub(crate) async fn read(control_plane: &ControlPlane, node_id: i32) -> Option<u64> {
     if control_plane.status.is_degraded() {
         return None;

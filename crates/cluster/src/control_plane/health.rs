@@ -1,7 +1,7 @@
 //! Checks that some broker can serve clients, by connecting the way a client's session does.
 //!
-//! A broker is usable if it answers ApiVersions, offers Metadata and, once its id is known, has an address at this
-//! proxy for clients. No login is needed.
+//! A broker is usable if it answers ApiVersions, offers Metadata and, once its id is known, has an
+//! address at this proxy for clients. No login is needed.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -26,8 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between checks, however often one is requested.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
-/// The lifetime of a broker list that only responses to clients confirm. A replica that is not ready gets no clients,
-/// so it could never learn that such a list is obsolete.
+/// The lifetime of a broker list that only responses to clients confirm. A replica that is not
+/// ready gets no clients, so it could never learn that such a list is obsolete.
 const BROKER_LIST_TTL: Duration = Duration::from_mins(1);
 
 /// Checks the brokers periodically. `connector` is the one that sessions use. Never returns.
@@ -47,8 +47,8 @@ pub(crate) async fn run(control_plane: &ControlPlane, connector: &Connector) {
 
 async fn check(control_plane: &ControlPlane, connector: &Connector) -> Result<(), HealthError> {
     let text = |errors| CallError::combine(errors).to_string();
-    // If the control plane has credentials or a listener of its own, the clients' listener is assumed to require a
-    // login.
+    // If the control plane has credentials or a listener of its own, the clients' listener is
+    // assumed to require a login.
     let found = if control_plane.sasl.load().is_some() || control_plane.topology.has_own_listener {
         find_before_login(control_plane, connector).await
     } else {
@@ -70,8 +70,8 @@ async fn check(control_plane: &ControlPlane, connector: &Connector) -> Result<()
     }
 }
 
-/// Finds a broker that answers ApiVersions. If it is not known to serve Metadata, the control plane logs in to rank
-/// the candidates.
+/// Finds a broker that answers ApiVersions. If it is not known to serve Metadata, the control plane
+/// logs in to rank the candidates.
 async fn find_before_login(
     control_plane: &ControlPlane,
     connector: &Connector,
@@ -99,8 +99,8 @@ async fn find_before_login(
     Ok(found)
 }
 
-/// Finds a broker that serves Metadata without a login, or else one that answers ApiVersions. A request that
-/// is paused counts as a close, so it never keeps a broker trusted.
+/// Finds a broker that serves Metadata without a login, or else one that answers ApiVersions. A
+/// request that is paused counts as a close, so it never keeps a broker trusted.
 async fn find_anonymously(
     control_plane: &ControlPlane,
     connector: &Connector,
@@ -128,7 +128,8 @@ async fn find_anonymously(
         }
         Ok((to, metadata?))
     };
-    // A listener that requires a login logs each request as a failed one, so no further address is tried.
+    // A listener that requires a login logs each request as a failed one, so no further address is
+    // tried.
     let candidates = if control_plane.status.is_degraded() {
         control_plane.candidates(Source::ControlPlane)
     } else {
@@ -144,7 +145,8 @@ async fn find_anonymously(
         }
         Err(errors) => errors,
     };
-    // A server that closes the connection may still serve clients that log in. One that hangs serves no client.
+    // A server that closes the connection may still serve clients that log in. One that hangs
+    // serves no client.
     let closed = errors.iter().find_map(CallError::closed_at_metadata);
     let mut failed = errors.iter().filter_map(CallError::failed_at_metadata);
     let Some(found) = closed.or_else(|| failed.next()).cloned() else {
@@ -167,7 +169,8 @@ fn note_versions(control_plane: &ControlPlane, link: &Link) {
         .store(hides_permissions, Relaxed);
 }
 
-/// Returns the addresses of the brokers that clients can be sent to, or `None` if no current list is known.
+/// Returns the addresses of the brokers that clients can be sent to, or `None` if no current list
+/// is known.
 pub(crate) fn addressable_brokers(
     control_plane: &ControlPlane,
 ) -> Result<Option<Vec<HostPort>>, HealthError> {

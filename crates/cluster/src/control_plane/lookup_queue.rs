@@ -1,7 +1,7 @@
 //! Serves on-demand lookups. Each broker that is queried has its own queue and connection.
 //!
-//! Invariant: queries that wait together are sent together, and duplicates are sent once. A queue stores its results in
-//! the registry, where the callers read them.
+//! Invariant: queries that wait together are sent together, and duplicates are sent once. A queue
+//! stores its results in the registry, where the callers read them.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -30,14 +30,15 @@ use crate::control_plane::describe;
 use crate::control_plane::describe::DescribeOutcome;
 use crate::timeouts::LOOKUP_TIMEOUT;
 
-/// The time after which an idle connection is closed, before the broker closes it (after 10 minutes by default).
+/// The time after which an idle connection is closed, before the broker closes it (after 10 minutes
+/// by default).
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The time after a failed connection attempt during which queries fail immediately as unreachable.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
-/// The capacity of a lookup queue. Further callers wait for space in the shared queue, and fail if a broker's queue is
-/// full.
+/// The capacity of a lookup queue. Further callers wait for space in the shared queue, and fail if
+/// a broker's queue is full.
 pub(crate) const QUEUE_CAPACITY: usize = 1024;
 
 /// The reason why a query has no result.
@@ -57,7 +58,8 @@ pub(crate) enum Query {
     Find {
         key: LookupKey,
         node_id: Option<i32>,
-        /// The earliest time from which this broker's own answer counts. With `None`, any cached entry is enough.
+        /// The earliest time from which this broker's own answer counts. With `None`, any cached
+        /// entry is enough.
         since: Option<Instant>,
         reply: Reply<LookupStatus>,
     },
@@ -241,7 +243,8 @@ impl LookupQueue {
         }
     }
 
-    /// Answers a query from the cache if the result arrived while it was waiting. Otherwise returns the query.
+    /// Answers a query from the cache if the result arrived while it was waiting. Otherwise returns
+    /// the query.
     fn answer_from_cache(&self, query: Query) -> Option<Query> {
         match query {
             Query::Find {
@@ -376,8 +379,8 @@ impl LookupQueue {
         Ok(())
     }
 
-    /// Requests Metadata for some topics and all brokers. Stores what exists in the registry, and the answer for each
-    /// of `keys` in `results`. Returns the topics that exist.
+    /// Requests Metadata for some topics and all brokers. Stores what exists in the registry, and
+    /// the answer for each of `keys` in `results`. Returns the topics that exist.
     async fn find(
         &self,
         link: &mut Link,

@@ -1,6 +1,7 @@
 //! Periodically refreshes all topics and their limits.
 //!
-//! Invariant: a failed refresh removes nothing that an earlier one has read. Cached values stay and grow older.
+//! Invariant: a failed refresh removes nothing that an earlier one has read. Cached values stay and
+//! grow older.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,11 +91,13 @@ fn with_jitter(delay: Duration) -> Duration {
 enum Pace {
     /// No delay between pages, because the limits are needed now.
     Immediate,
-    /// Pages are spread over half the refresh interval, so that many topics cause no burst of load on the broker.
+    /// Pages are spread over half the refresh interval, so that many topics cause no burst of load
+    /// on the broker.
     Spread,
 }
 
-/// Refreshes over the existing link, or over a new one if the broker has closed it since the last refresh.
+/// Refreshes over the existing link, or over a new one if the broker has closed it since the last
+/// refresh.
 async fn refresh_with_reconnect(
     control_plane: &ControlPlane,
     link: &mut Option<Link>,
@@ -174,8 +177,9 @@ async fn refresh(
     Ok(())
 }
 
-/// Distinguishes hidden topics from deleted ones. The list of all topics omits both, but a request by id tells them
-/// apart. A hidden topic stays cached like one that was learned from responses to clients, so it is checked only once.
+/// Distinguishes hidden topics from deleted ones. The list of all topics omits both, but a request
+/// by id tells them apart. A hidden topic stays cached like one that was learned from responses to
+/// clients, so it is checked only once.
 async fn keep_hidden_topics(
     control_plane: &ControlPlane,
     link: &mut Link,

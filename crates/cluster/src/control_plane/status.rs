@@ -1,6 +1,7 @@
 //! Tracks the control plane's status for logs, health checks and metrics.
 //!
-//! Invariant: a condition is logged when it begins, changes or ends, and not repeatedly while it lasts.
+//! Invariant: a condition is logged when it begins, changes or ends, and not repeatedly while it
+//! lasts.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -34,9 +35,11 @@ pub struct Status {
     pub missing_rights: Option<String>,
     /// The time since the last successful refresh, or `None` before the first.
     pub refresh_age: Option<Duration>,
-    /// Brokers that `listener.node_ports.node_ids` leaves out, so that clients cannot be sent to them.
+    /// Brokers that `listener.node_ports.node_ids` leaves out, so that clients cannot be sent to
+    /// them.
     pub nodes_outside: Vec<i32>,
-    /// Brokers that advertise one of this proxy's own addresses, so that a connection to them would reach the proxy.
+    /// Brokers that advertise one of this proxy's own addresses, so that a connection to them would
+    /// reach the proxy.
     pub own_nodes: Vec<OwnNode>,
     /// Addresses that loop back to this proxy through another one.
     #[serde(skip)]
@@ -155,7 +158,8 @@ struct HiddenTopic {
     at: Instant,
 }
 
-/// The time after its last lookup at which a hidden topic is forgotten. It may have been deleted, which looks the same.
+/// The time after its last lookup at which a hidden topic is forgotten. It may have been deleted,
+/// which looks the same.
 const HIDDEN_TOPIC_TTL: Duration = Duration::from_mins(10);
 
 impl StatusTracker {
@@ -209,7 +213,8 @@ impl StatusTracker {
         degradation
     }
 
-    /// Returns whether the login is missing. A login that fails may succeed later, for example once its token server is up.
+    /// Returns whether the login is missing. A login that fails may succeed later, for example once
+    /// its token server is up.
     pub(crate) fn lacks_login(&self) -> bool {
         // After a successful refresh, an outage of Kafka can look like a missing login.
         !self.has_refreshed() && self.logged.lock().cause == Some(DegradationCause::NoLogin)
@@ -272,7 +277,8 @@ impl StatusTracker {
             .as_ref()
             .is_none_or(|(label, _)| *label != error.label());
         let has_new_reason = logged.note_login_failure(error);
-        // The first failure of a Kafka outage can look like a missing login or an unreachable listener.
+        // The first failure of a Kafka outage can look like a missing login or an unreachable
+        // listener.
         let confirmed =
             cause.filter(|cause| *cause == DegradationCause::LoginFailed || !logged.was_up);
         let is_login = confirmed.is_some_and(|cause| cause != DegradationCause::AdminUnreachable);
@@ -311,8 +317,8 @@ impl StatusTracker {
         }
     }
 
-    /// Records after a refresh that the configs of `forbidden` out of `topics` topics may not be read. Also forgets the
-    /// hidden topic if it has become visible or has expired.
+    /// Records after a refresh that the configs of `forbidden` out of `topics` topics may not be
+    /// read. Also forgets the hidden topic if it has become visible or has expired.
     pub(crate) fn forbidden(
         &self,
         forbidden: usize,
@@ -417,8 +423,9 @@ impl StatusTracker {
     }
 }
 
-/// Returns whether the error shows that a broker was reached. ApiVersions is answered before authentication, so any
-/// later failure comes from a broker. A cluster for which sizegate has no credentials therefore counts as reached.
+/// Returns whether the error shows that a broker was reached. ApiVersions is answered before
+/// authentication, so any later failure comes from a broker. A cluster for which sizegate has no
+/// credentials therefore counts as reached.
 pub(crate) fn reached_a_broker(error: &CallError) -> bool {
     match error {
         CallError::Connect(_) => false,

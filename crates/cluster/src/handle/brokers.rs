@@ -1,8 +1,8 @@
-//! Tells sessions which brokers are live and where clients' connections reach them, and learns both from the responses
-//! on those connections.
+//! Tells sessions which brokers are live and where clients' connections reach them, and learns both
+//! from the responses on those connections.
 //!
-//! Invariant: if the control plane has a listener of its own, no address of that listener is returned here, and no
-//! address that is learned here reaches the control plane.
+//! Invariant: if the control plane has a listener of its own, no address of that listener is
+//! returned here, and no address that is learned here reaches the control plane.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ impl Cluster {
         self.0.control_plane.registry.node_count()
     }
 
-    /// Returns a receiver that is notified when a broker joins, leaves or changes its address, and when the replica moves
-    /// to another cluster.
+    /// Returns a receiver that is notified when a broker joins, leaves or changes its address, and
+    /// when the replica moves to another cluster.
     pub fn watch_nodes(&self) -> watch::Receiver<()> {
         self.0.control_plane.topology.changed.subscribe()
     }
@@ -36,7 +36,8 @@ impl Cluster {
         topology.listener(Source::Session).address(node_id).cloned()
     }
 
-    /// Returns whether a broker has changed its address for clients, so that its sessions to `address` must close.
+    /// Returns whether a broker has changed its address for clients, so that its sessions to
+    /// `address` must close.
     pub fn has_node_left(&self, node_id: i32, address: &HostPort) -> bool {
         let topology = self.0.control_plane.topology.lock();
         topology.has_left(node_id, address)
@@ -50,7 +51,8 @@ impl Cluster {
         topology.node_ids().iter().copied().find(is_at)
     }
 
-    /// Returns whether only the responses on clients' connections reveal the addresses for those connections.
+    /// Returns whether only the responses on clients' connections reveal the addresses for those
+    /// connections.
     pub fn learns_addresses_from_clients(&self) -> bool {
         self.0.control_plane.topology.has_own_listener || self.is_degraded()
     }

@@ -39,8 +39,8 @@ impl ClusterSession {
             .handle(Event::SessionConnected(&mut self.state, address));
     }
 
-    /// Returns whether the replica has moved to another cluster, so that the session must not write another byte. Costs
-    /// one atomic load.
+    /// Returns whether the replica has moved to another cluster, so that the session must not write
+    /// another byte. Costs one atomic load.
     #[inline]
     pub fn is_obsolete(&mut self) -> bool {
         self.state.generation != self.control_plane.identity.generation()
@@ -53,15 +53,15 @@ impl ClusterSession {
         topology.is_obsolete(&mut self.state, clock::now())
     }
 
-    /// Returns whether the session is known to lead to the cluster that the replica serves. If not, a Metadata response
-    /// must precede any request that depends on the cluster's identity.
+    /// Returns whether the session is known to lead to the cluster that the replica serves. If not,
+    /// a Metadata response must precede any request that depends on the cluster's identity.
     pub fn is_verified(&self, is_connected: bool) -> bool {
         self.state.is_verified()
             || !is_connected && self.control_plane.topology.lock().will_verify(&self.state)
     }
 
-    /// Learns the cluster's id and brokers from a Metadata response of `server`. `is_anonymous` tells whether the client
-    /// got it without a login.
+    /// Learns the cluster's id and brokers from a Metadata response of `server`. `is_anonymous`
+    /// tells whether the client got it without a login.
     ///
     /// # Errors
     /// The response belongs to another cluster, so the session must close without forwarding it.

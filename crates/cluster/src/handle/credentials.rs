@@ -9,8 +9,8 @@ use crate::client::sasl;
 use crate::handle::Cluster;
 
 impl Cluster {
-    /// Uses the SASL credentials of `config` for every login from now on. Open connections stay logged in.
-    /// Without credentials, a listener that has required a login is tried again.
+    /// Uses the SASL credentials of `config` for every login from now on. Open connections stay
+    /// logged in. Without credentials, a listener that has required a login is tried again.
     pub fn reload_sasl(&self, config: &Config) {
         let login = config.cluster.admin_sasl.clone();
         if let Some(login) = &login {

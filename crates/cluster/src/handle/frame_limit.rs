@@ -8,24 +8,28 @@ use sizegate_policy::settings::{Setting, SettingSource};
 use crate::control_plane::frame_limit::read;
 use crate::handle::Cluster;
 
-/// The age up to which a limit refuses requests without being read again. No broker restarts faster.
+/// The age up to which a limit refuses requests without being read again. No broker restarts
+/// faster.
 const MAX_AGE_FOR_REFUSAL: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Returns the smallest request size limit of any broker, or `u64::MAX` if none is known. Costs one atomic load.
+    /// Returns the smallest request size limit of any broker, or `u64::MAX` if none is known. Costs
+    /// one atomic load.
     #[inline]
     pub fn min_frame_limit(&self) -> u64 {
         self.0.control_plane.registry.least_frame_limit()
     }
 
-    /// Returns the cached request size limit of a broker, or the smallest one if the broker or its limit is unknown.
+    /// Returns the cached request size limit of a broker, or the smallest one if the broker or its
+    /// limit is unknown.
     pub fn cached_frame_limit(&self, node_id: Option<i32>) -> u64 {
         let own = node_id.and_then(|node_id| self.node(node_id)?.frame.get());
         own.unwrap_or_else(|| self.min_frame_limit())
     }
 
-    /// Returns a broker's current request size limit, or `None` if it cannot be read. If the broker is unidentified
-    /// (`node_id` is `None`), returns the largest limit, provided that all are known.
+    /// Returns a broker's current request size limit, or `None` if it cannot be read. If the broker
+    /// is unidentified (`node_id` is `None`), returns the largest limit, provided that all are
+    /// known.
     pub async fn read_frame_limit(&self, node_id: Option<i32>) -> Option<u64> {
         let control_plane = &self.0.control_plane;
         let node_ids = control_plane.registry.node_ids();

@@ -30,12 +30,14 @@ impl Cluster {
             && control_plane.health.recovered_at.get() > control_plane.status.failed_at.get()
     }
 
-    /// Returns whether the broker at this address is known to serve connections that have not logged in.
+    /// Returns whether the broker at this address is known to serve connections that have not
+    /// logged in.
     pub fn serves_anonymous(&self, address: &HostPort) -> bool {
         self.0.control_plane.anonymous_broker.is(address)
     }
 
-    /// Returns whether Metadata can report a client's permissions. This is assumed until a broker has been checked.
+    /// Returns whether Metadata can report a client's permissions. This is assumed until a broker
+    /// has been checked.
     pub fn reports_permissions(&self) -> bool {
         !self.0.control_plane.health.hides_permissions.load(Relaxed)
     }
@@ -45,8 +47,8 @@ impl Cluster {
         self.0.control_plane.candidates(Source::Session)
     }
 
-    /// Records that this address answered a session's ApiVersions, so that the next session tries it first. An early
-    /// health check tests whether it also serves Metadata.
+    /// Records that this address answered a session's ApiVersions, so that the next session tries
+    /// it first. An early health check tests whether it also serves Metadata.
     pub fn note_good_address(&self, address: &HostPort) {
         self.0
             .control_plane

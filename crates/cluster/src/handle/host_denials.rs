@@ -8,8 +8,9 @@ use sizegate_config::Config;
 use crate::handle::Cluster;
 
 impl Cluster {
-    /// Returns a future that waits up to five seconds for the first answer about the ACLs, or `None` if the client at this
-    /// address need not wait. `has_broker` tells whether the client's session has reached a broker.
+    /// Returns a future that waits up to five seconds for the first answer about the ACLs, or
+    /// `None` if the client at this address need not wait. `has_broker` tells whether the client's
+    /// session has reached a broker.
     pub fn first_host_denials(
         &self,
         address: IpAddr,
@@ -26,7 +27,8 @@ impl Cluster {
         Some(async move { control_plane.host_denials.first_answer(deadline).await })
     }
 
-    /// Describes an ACL that denies this client. `user` is `None` unless the broker knows the client by the same name.
+    /// Describes an ACL that denies this client. `user` is `None` unless the broker knows the
+    /// client by the same name.
     pub fn host_denial(&self, address: IpAddr, user: Option<&str>) -> Option<String> {
         self.0.control_plane.host_denials.find(address, user)
     }
@@ -35,7 +37,8 @@ impl Cluster {
     pub fn reload_host_denials(&self, config: &Config) {
         let control_plane = &self.0.control_plane;
         control_plane.host_denials.reload(config);
-        // Every session checks its client again, because it may have been admitted while the ACLs were ignored.
+        // Every session checks its client again, because it may have been admitted while the ACLs
+        // were ignored.
         control_plane.topology.changed.send_replace(());
     }
 }

@@ -1,5 +1,5 @@
-//! On-demand lookups of brokers, topics and limits. Each answers from the cache if it can, and otherwise waits for a lookup
-//! queue.
+//! On-demand lookups of brokers, topics and limits. Each answers from the cache if it can, and
+//! otherwise waits for a lookup queue.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -56,7 +56,8 @@ pub enum LimitsError {
     /// Kafka did not answer in time.
     #[error("Kafka did not answer in time")]
     Unreachable,
-    /// sizegate's principal lacks the DescribeConfigs permission on the topic, or the service does not offer that request.
+    /// sizegate's principal lacks the DescribeConfigs permission on the topic, or the service does
+    /// not offer that request.
     #[error("the proxy is not authorized to describe the topic's configs")]
     Forbidden,
     /// The topic was deleted or re-created, and must be looked up again.
@@ -65,35 +66,36 @@ pub enum LimitsError {
 }
 
 impl Cluster {
-    /// Returns a broker's address, requesting Metadata if it is not cached. Takes at most [`LOOKUP_TIMEOUT`].
+    /// Returns a broker's address, requesting Metadata if it is not cached. Takes at most
+    /// [`LOOKUP_TIMEOUT`].
     pub(crate) async fn find_node(&self, node_id: i32) -> Option<HostPort> {
         self.find(LookupKey::Node(node_id), None, None).await.ok()?;
         self.node_address(node_id)
     }
 
-    /// Requests Metadata unless the broker is cached. Returns whether it is now known if the broker exists. Takes at
-    /// most [`LOOKUP_TIMEOUT`].
+    /// Requests Metadata unless the broker is cached. Returns whether it is now known if the broker
+    /// exists. Takes at most [`LOOKUP_TIMEOUT`].
     pub async fn look_up_node(&self, node_id: i32) -> bool {
         let found = self.find(LookupKey::Node(node_id), None, None).await;
         found.is_ok()
     }
 
-    /// Reads the broker list, unless it was read within the last second. Returns whether a broker answered. Takes at
-    /// most [`LOOKUP_TIMEOUT`].
+    /// Reads the broker list, unless it was read within the last second. Returns whether a broker
+    /// answered. Takes at most [`LOOKUP_TIMEOUT`].
     pub async fn refresh_nodes(&self) -> bool {
         let since = Some(since(NEGATIVE_CACHE_TTL));
         let found = self.find(LookupKey::Node(NO_NODE), None, since).await;
         found.is_ok()
     }
 
-    /// Returns a topic, requesting its metadata and limits if it is not cached. Concurrent callers share a request, and
-    /// a negative answer is cached for 1 s. Takes at most [`LOOKUP_TIMEOUT`].
+    /// Returns a topic, requesting its metadata and limits if it is not cached. Concurrent callers
+    /// share a request, and a negative answer is cached for 1 s. Takes at most [`LOOKUP_TIMEOUT`].
     pub async fn find_topic(&self, name: &str) -> Lookup {
         self.find_topic_at(TopicName::Name(name), None).await
     }
 
-    /// Looks up a topic like [`Cluster::find_topic`], at the broker that a session is connected to. `None` uses any
-    /// broker.
+    /// Looks up a topic like [`Cluster::find_topic`], at the broker that a session is connected to.
+    /// `None` uses any broker.
     pub async fn find_topic_at(&self, topic: TopicName<'_>, node_id: Option<i32>) -> Lookup {
         if let Some(topic) = self.cached_topic(topic) {
             return Lookup::Found(topic);
@@ -112,7 +114,8 @@ impl Cluster {
         // Check the cache again: another lookup may have found the topic in the meantime.
         match (found, self.cached_topic(topic)) {
             (_, Some(topic)) => Lookup::Found(topic),
-            // A topic that is present and not cached was forgotten during the lookup, which does not prove its absence.
+            // A topic that is present and not cached was forgotten during the lookup, which does
+            // not prove its absence.
             (Err(_) | Ok(LookupStatus::Present), None) => Lookup::Unreachable,
             (Ok(LookupStatus::Hidden), None) => Lookup::Hidden,
             (Ok(LookupStatus::Absent), None) => Lookup::Absent,
@@ -126,9 +129,9 @@ impl Cluster {
         }
     }
 
-    /// Asks the broker `node_id` whether it has a cached topic, and with how many partitions, unless it answered within
-    /// `max_age`. Other brokers may be ahead of it or behind. Concurrent callers share a request. Takes at most
-    /// [`LOOKUP_TIMEOUT`].
+    /// Asks the broker `node_id` whether it has a cached topic, and with how many partitions,
+    /// unless it answered within `max_age`. Other brokers may be ahead of it or behind. Concurrent
+    /// callers share a request. Takes at most [`LOOKUP_TIMEOUT`].
     pub async fn recheck_topic(
         &self,
         topic: TopicName<'_>,
@@ -150,7 +153,8 @@ impl Cluster {
         }
     }
 
-    /// Returns a topic's limits as `node_id` applies them, if they are cached and no older than `max_age`.
+    /// Returns a topic's limits as `node_id` applies them, if they are cached and no older than
+    /// `max_age`.
     pub fn known_limits(
         &self,
         topic: &Topic,
@@ -161,12 +165,13 @@ impl Cluster {
         registry.limits(topic, node_id, since(max_age))
     }
 
-    /// Returns a topic's limits, reading them with DescribeConfigs if the cached ones are older than `max_age`.
+    /// Returns a topic's limits, reading them with DescribeConfigs if the cached ones are older
+    /// than `max_age`.
     ///
-    /// `node_id` is the broker whose view counts, normally the partition's leader, because brokers may have different
-    /// defaults. `None` accepts any broker's view. Use the returned value rather than a later [`Topic::batch_limit`],
-    /// which comes from whichever broker was read last. Concurrent callers share a request. Takes at most
-    /// [`LOOKUP_TIMEOUT`].
+    /// `node_id` is the broker whose view counts, normally the partition's leader, because brokers
+    /// may have different defaults. `None` accepts any broker's view. Use the returned value rather
+    /// than a later [`Topic::batch_limit`], which comes from whichever broker was read last.
+    /// Concurrent callers share a request. Takes at most [`LOOKUP_TIMEOUT`].
     pub async fn read_limits(
         &self,
         topic: &Arc<Topic>,
@@ -189,7 +194,8 @@ impl Cluster {
             })
             .await;
         match response {
-            // A broker whose address is unknown was not asked, so fall back to another broker's answer.
+            // A broker whose address is unknown was not asked, so fall back to another broker's
+            // answer.
             Ok(()) => self
                 .0
                 .control_plane
@@ -203,8 +209,8 @@ impl Cluster {
         }
     }
 
-    /// Schedules a topic's limits to be read again, because a broker applies other limits than the cached ones. Does
-    /// not wait.
+    /// Schedules a topic's limits to be read again, because a broker applies other limits than the
+    /// cached ones. Does not wait.
     pub fn read_limits_soon(&self, topic: &Arc<str>, node_id: Option<i32>) {
         // If the queue is full, the next refusal schedules the topic again.
         let _ = self.0.outdated.try_send((Arc::clone(topic), node_id));
@@ -226,8 +232,9 @@ impl Cluster {
         }
     }
 
-    /// Returns the cluster's id, after asking `node_id` (`None`: any broker) unless a broker reported it within
-    /// `max_age`. Falls back to the last known id if there is no answer within [`LOOKUP_TIMEOUT`].
+    /// Returns the cluster's id, after asking `node_id` (`None`: any broker) unless a broker
+    /// reported it within `max_age`. Falls back to the last known id if there is no answer within
+    /// [`LOOKUP_TIMEOUT`].
     pub async fn confirm_cluster_id(
         &self,
         node_id: Option<i32>,
@@ -241,7 +248,8 @@ impl Cluster {
         self.cluster_id()
     }
 
-    /// Looks up a broker if it is not cached. A session may start before the first refresh has finished.
+    /// Looks up a broker if it is not cached. A session may start before the first refresh has
+    /// finished.
     async fn ensure_node(&self, node_id: Option<i32>) {
         if let Some(node_id) = node_id.filter(|id| self.node(*id).is_none()) {
             self.find_node(node_id).await;
@@ -278,12 +286,14 @@ impl Cluster {
     }
 
     async fn ask<T>(&self, ask: impl Fn(Reply<T>) -> Query) -> Result<T, LookupError> {
-        // Every lookup would wait for another failed login. The refresh finds out when logins succeed again.
+        // Every lookup would wait for another failed login. The refresh finds out when logins
+        // succeed again.
         if self.is_degraded() {
             return Err(LookupError::Unreachable);
         }
         let exchange = async {
-            // Just after a move, the old cluster's tasks can still take the query, and drop it as they end.
+            // Just after a move, the old cluster's tasks can still take the query, and drop it as
+            // they end.
             for _ in 0..2 {
                 let (reply, response) = oneshot::channel();
                 self.0.queries.send(ask(reply)).await.ok()?;

@@ -1,8 +1,10 @@
-//! Decides what follows a failed attempt to write a batch. [`super::partition`] states the invariants.
+//! Decides what follows a failed attempt to write a batch. [`super::partition`] states the
+//! invariants.
 
 use std::time::Duration;
 
-/// The time that a broker gets for its first producer id, however soon the records expire. It must ask the controller first.
+/// The time that a broker gets for its first producer id, however soon the records expire. It must
+/// ask the controller first.
 const MAX_START_TIME: Duration = Duration::from_secs(20);
 
 /// The reason why one attempt failed.
@@ -73,8 +75,9 @@ pub(super) fn decide(error: &AttemptError, batch: Progress) -> (Step, ProducerId
             } else {
                 Step::Refuse
             };
-            // The broker checks the size before it appends, so a first attempt has stored nothing. Without this exception, a
-            // topic with a low limit would cost the broker one producer id for each halved batch.
+            // The broker checks the size before it appends, so a first attempt has stored nothing.
+            // Without this exception, a topic with a low limit would cost the broker one producer
+            // id for each halved batch.
             (step, if batch.is_first_attempt { Keep } else { End })
         }
         AttemptError::Permanent(_) => (Step::Refuse, End),

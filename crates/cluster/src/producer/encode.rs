@@ -1,5 +1,5 @@
-//! Encodes sizegate's own records as an uncompressed batch of magic 2 (`DefaultRecordBatch`). The broker applies the
-//! topic's `compression.type`.
+//! Encodes sizegate's own records as an uncompressed batch of magic 2 (`DefaultRecordBatch`). The
+//! broker applies the topic's `compression.type`.
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchHeader, Checksum, put_varint};
@@ -26,7 +26,8 @@ impl ProducerIdentity {
         sequence: -1,
     };
 
-    /// Advances the sequence by `records`, wrapping to 0 after `i32::MAX` (`DefaultRecordBatch.incrementSequence`).
+    /// Advances the sequence by `records`, wrapping to 0 after `i32::MAX`
+    /// (`DefaultRecordBatch.incrementSequence`).
     pub(super) const fn advance(&mut self, records: i32) {
         self.sequence = self.sequence.wrapping_add(records) & i32::MAX;
     }

@@ -1,7 +1,7 @@
 //! Caches the leaders of a topic's partitions for all of its tasks.
 //!
-//! The leaders are read again from another broker each time. A broker that has lost its controller still answers, and
-//! keeps naming the old leaders, including itself.
+//! The leaders are read again from another broker each time. A broker that has lost its controller
+//! still answers, and keeps naming the old leaders, including itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ use crate::topology::Source;
 
 /// The timeout of one Metadata lookup, including the connection.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for finding another broker, after which the same one is asked again. A copy is retried for only 4 s.
+/// The time for finding another broker, after which the same one is asked again. A copy is retried
+/// for only 4 s.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic's partitions and the addresses of their leaders.
@@ -72,7 +73,8 @@ impl LeaderCache {
         }
     }
 
-    /// Returns the leaders as a broker reported them at or after `since`. `last_leader` is where the caller wrote last.
+    /// Returns the leaders as a broker reported them at or after `since`. `last_leader` is where
+    /// the caller wrote last.
     pub(super) async fn leaders(
         &self,
         since: Instant,
@@ -98,7 +100,8 @@ impl LeaderCache {
         Ok(leaders)
     }
 
-    /// Replaces the link with one to another known broker, if one answers. `last_leader` is the last choice.
+    /// Replaces the link with one to another known broker, if one answers. `last_leader` is the
+    /// last choice.
     async fn change_broker(&self, link: &mut Option<Link>, last_leader: Option<&HostPort>) {
         let control_plane = &self.control_plane;
         let mut others = control_plane

@@ -1,16 +1,19 @@
-//! The task that writes one partition's records. It has one batch in flight, which it retries until the batch is
-//! acknowledged or expires.
+//! The task that writes one partition's records. It has one batch in flight, which it retries until
+//! the batch is acknowledged or expires.
 //!
 //! Invariants:
 //!
-//! * A retry sends the same records with the same sequence number, so the broker stores them once. A broker that assigns no
-//!   producer ids, or rejects the current one, may store a retried batch twice.
-//! * An error does not prove that nothing was stored, so a batch that ends without an acknowledgement ends its producer id. The
-//!   broker would otherwise take the next batch for a duplicate, and acknowledge it without storing it.
+//! * A retry sends the same records with the same sequence number, so the broker stores them once.
+//!   A broker that assigns no producer ids, or rejects the current one, may store a retried batch
+//!   twice.
+//! * An error does not prove that nothing was stored, so a batch that ends without an
+//!   acknowledgement ends its producer id. The broker would otherwise take the next batch for a
+//!   duplicate, and acknowledge it without storing it.
 //!
-//! Kafka can return even `NOT_LEADER_OR_FOLLOWER (6)`, `KAFKA_STORAGE_ERROR (56)` and `UNKNOWN_TOPIC_OR_PARTITION (3)` after
-//! the append. Only a batch whose first attempt is refused for its size keeps its id, or a topic with a low limit would cost
-//! the broker one producer id for each halved batch.
+//! Kafka can return even `NOT_LEADER_OR_FOLLOWER (6)`, `KAFKA_STORAGE_ERROR (56)` and
+//! `UNKNOWN_TOPIC_OR_PARTITION (3)` after the append. Only a batch whose first attempt is refused
+//! for its size keeps its id, or a topic with a low limit would cost the broker one producer id for
+//! each halved batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -44,7 +47,8 @@ pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Dura
 const MAX_BATCH_RECORDS: usize = 1_000;
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
-/// The timeout of one request, excluding the connection. The broker is given less time to wait for its replicas.
+/// The timeout of one request, excluding the connection. The broker is given less time to wait for
+/// its replicas.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLICATION_TIMEOUT_MS: i32 = 8_000;
 
@@ -106,7 +110,8 @@ struct PartitionWriter {
     identity: Option<ProducerIdentity>,
     /// Leader metadata older than this is stale.
     since: Instant,
-    /// The maximum number of records in the next batch. It is halved after a batch that was too large.
+    /// The maximum number of records in the next batch. It is halved after a batch that was too
+    /// large.
     max_records: usize,
     /// The error of the last batch that expired, and its time.
     last_failure: Option<(WriteError, Instant)>,
@@ -133,8 +138,8 @@ impl PartitionWriter {
         batch
     }
 
-    /// Sends a batch until its outcome is known or its first record expires. Returns the records if they must be resent
-    /// in smaller batches.
+    /// Sends a batch until its outcome is known or its first record expires. Returns the records if
+    /// they must be resent in smaller batches.
     async fn deliver(&mut self, batch: Vec<QueuedRecord>) -> Vec<QueuedRecord> {
         let mut backoff = BACKOFF;
         let mut is_first_attempt = true;
@@ -351,7 +356,8 @@ impl PartitionWriter {
     }
 }
 
-/// Appends the start of the broker's message to an error's name. A refusal quotes the result in full, so it must be short.
+/// Appends the start of the broker's message to an error's name. A refusal quotes the result in
+/// full, so it must be short.
 fn with_message(error: &str, message: Option<&str>) -> String {
     let message = message.map(|message| format!(": {}", printable(message.as_bytes())));
     format!("{error}{}", message.unwrap_or_default())

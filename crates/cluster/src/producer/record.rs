@@ -13,7 +13,8 @@ use crate::generation::Generation;
 /// The time for which a record is retried. A broker restart or a late topic creation takes seconds.
 pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The memory that a pending record uses in addition to its data, for queue entries and its callback.
+/// The memory that a pending record uses in addition to its data, for queue entries and its
+/// callback.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
 /// A record to be written.
@@ -21,8 +22,8 @@ const RECORD_OVERHEAD_BYTES: usize = 256;
 pub struct NewRecord {
     /// The destination topic.
     pub topic: Arc<str>,
-    /// The key, which selects the same partition as in Java's producer. Records without a key are distributed
-    /// round-robin.
+    /// The key, which selects the same partition as in Java's producer. Records without a key are
+    /// distributed round-robin.
     pub key: Option<Bytes>,
     /// The value.
     pub value: Option<Bytes>,
@@ -99,7 +100,8 @@ pub(super) enum Placement {
     ByKey,
     /// The record goes to this partition.
     Partition(i32),
-    /// The record stands for an encoded batch, which goes to the partition `lane` modulo the partition count.
+    /// The record stands for an encoded batch, which goes to the partition `lane` modulo the
+    /// partition count.
     Batch {
         lane: i32,
         pieces: Vec<Bytes>,
@@ -107,7 +109,8 @@ pub(super) enum Placement {
     },
 }
 
-/// A record that is waiting for its outcome. Dropping it reports the move or the shutdown that ended its task.
+/// A record that is waiting for its outcome. Dropping it reports the move or the shutdown that
+/// ended its task.
 pub(crate) struct QueuedRecord {
     pub(super) record: NewRecord,
     pub(super) placement: Placement,

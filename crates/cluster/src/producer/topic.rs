@@ -1,4 +1,5 @@
-//! The task that looks up one topic's partitions and routes each record to the task of its partition.
+//! The task that looks up one topic's partitions and routes each record to the task of its
+//! partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +82,8 @@ pub(super) async fn serve(
     while tasks.join_next().await.is_some() {}
 }
 
-/// Returns the topic's partition count, retrying until it is known. Returns `None` once all of `waiting` has failed.
+/// Returns the topic's partition count, retrying until it is known. Returns `None` once all of
+/// `waiting` has failed.
 async fn partitions(leader_cache: &LeaderCache, waiting: &mut Vec<QueuedRecord>) -> Option<usize> {
     let mut backoff = BACKOFF;
     let mut since = Instant::now()

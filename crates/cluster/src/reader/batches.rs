@@ -1,10 +1,11 @@
-//! Returns the batches of several partitions, one partition after the other, and fetches later partitions along with the
-//! current one.
+//! Returns the batches of several partitions, one partition after the other, and fetches later
+//! partitions along with the current one.
 //!
 //! Invariants:
-//! * The position passes an offset only if its batch was returned or the broker reports it as deleted ([`Batches::deleted`]).
-//!   An empty response never ends a partition.
-//! * Reading ahead only adds batches. Its failures are ignored, and recur when their partition becomes the current one.
+//! * The position passes an offset only if its batch was returned or the broker reports it as
+//!   deleted ([`Batches::deleted`]). An empty response never ends a partition.
+//! * Reading ahead only adds batches. Its failures are ignored, and recur when their partition
+//!   becomes the current one.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -48,8 +49,8 @@ pub struct Batches<'a> {
 
 type FetchResult = Result<FetchAnswer, AttemptError>;
 
-/// The number of other topics that may share the next request. It is reduced whenever they leave no room
-/// for the current partition.
+/// The number of other topics that may share the next request. It is reduced whenever they leave no
+/// room for the current partition.
 #[derive(Clone, Copy)]
 enum Sharing {
     Many,
@@ -74,7 +75,8 @@ enum Outcome {
 }
 
 impl Outcome {
-    /// Explains why responses of this kind have no records, although the log had some before the offset `end`.
+    /// Explains why responses of this kind have no records, although the log had some before the
+    /// offset `end`.
     fn describe_idle(&self, end: i64) -> String {
         match self {
             Self::InRange => format!(
@@ -91,7 +93,8 @@ impl Outcome {
 }
 
 impl TopicReader {
-    /// Returns the batches that contain these offsets, in order. The ranges must be of different partitions.
+    /// Returns the batches that contain these offsets, in order. The ranges must be of different
+    /// partitions.
     pub fn batches(&mut self, ranges: impl IntoIterator<Item = PartitionRange>) -> Batches<'_> {
         let ranges = ranges.into_iter().filter(|it| !it.offsets.is_empty());
         Batches {
@@ -107,8 +110,9 @@ impl TopicReader {
 }
 
 impl Batches<'_> {
-    /// Returns the next batch, or `None` at the end. Batches are returned whole, so a partition's first may start before its
-    /// range, and its last may extend beyond it. After an error, another call resumes at the same position.
+    /// Returns the next batch, or `None` at the end. Batches are returned whole, so a partition's
+    /// first may start before its range, and its last may extend beyond it. After an error, another
+    /// call resumes at the same position.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -243,8 +247,8 @@ impl Batches<'_> {
         }
     }
 
-    /// Asks one round of questions, and buffers the batches of later partitions. Returns the answer for the
-    /// current partition.
+    /// Asks one round of questions, and buffers the batches of later partitions. Returns the answer
+    /// for the current partition.
     async fn attempt(&mut self) -> FetchResult {
         let reader = &*self.reader;
         let readers = &reader.readers;
@@ -252,7 +256,8 @@ impl Batches<'_> {
             .batch_bytes
             .unwrap_or_else(|| readers.latest_records().batch_bytes);
         let mut share_bytes = readers.share_bytes();
-        // A batch that exceeds its share needs a request of its own, and each broker has only a few in flight.
+        // A batch that exceeds its share needs a request of its own, and each broker has only a few
+        // in flight.
         if batch_bytes <= ORDINARY_BATCH_BYTES {
             let next_batch_bytes = batch_bytes.saturating_add(batch_bytes / 16);
             share_bytes = share_bytes.max(next_batch_bytes.min(ORDINARY_BATCH_BYTES));
@@ -295,8 +300,8 @@ impl Batches<'_> {
         (answer, ahead.take_output().unwrap_or_default())
     }
 
-    /// Buffers the batches of later partitions from an answer. After a failure, they are not read ahead
-    /// any more.
+    /// Buffers the batches of later partitions from an answer. After a failure, they are not read
+    /// ahead any more.
     fn keep_ahead(&mut self, fetch: &Fetch, answer: Option<&FetchAnswer>) {
         let bytes = answer.map_or(0, |answer| answer.fetched.records_bytes());
         self.reader.received_bytes.increase_by(bytes as u64);
@@ -311,8 +316,9 @@ impl Batches<'_> {
                 None => cursor.ahead_bytes = Some(0),
                 Some(answer) if answer.large_batch.is_none() => {
                     let fetched = answer.fetched.partition(cursor.partition);
-                    // A partition that was left out is requested again, unless it had the whole response to itself.
-                    // A throttled response proves nothing, because Kafka always leaves it empty.
+                    // A partition that was left out is requested again, unless it had the whole
+                    // response to itself. A throttled response proves nothing, because Kafka always
+                    // leaves it empty.
                     let had_all_room = nth == 0 && answer.was_first && !answer.is_throttled;
                     if had_all_room || !fetched.is_left_out() {
                         cursor.keep_ahead(&fetched);
@@ -389,7 +395,8 @@ impl Batches<'_> {
                 self.deleted.increase_by(start.abs_diff(offsets.start));
                 offsets.start = start;
             }
-            // The offset is beyond the log's end: the leader is behind, or the topic was re-created.
+            // The offset is beyond the log's end: the leader is behind, or the topic was
+            // re-created.
             _ => sleep(INITIAL_BACKOFF).await,
         }
         Ok(())

@@ -12,7 +12,8 @@ pub(super) struct Cursor {
     /// The offsets that remain to be read.
     pub(super) offsets: Range<i64>,
     pub(super) buffered: VecDeque<StoredBatch>,
-    /// The size of the records that were read ahead, or `None` while a request may still include the partition.
+    /// The size of the records that were read ahead, or `None` while a request may still include
+    /// the partition.
     pub(super) ahead_bytes: Option<usize>,
     /// The average number of bytes per offset in the last batch that was returned.
     offset_bytes: u64,
@@ -48,7 +49,8 @@ impl Cursor {
         offsets.saturating_mul(self.offset_bytes)
     }
 
-    /// Keeps the batches that were read ahead. They are copied, so that they do not keep the whole response in memory.
+    /// Keeps the batches that were read ahead. They are copied, so that they do not keep the whole
+    /// response in memory.
     pub(super) fn keep_ahead(&mut self, fetched: &FetchedPartition) {
         self.ahead_bytes = Some(fetched.records_bytes());
         if fetched.error_code == 0 {

@@ -21,7 +21,8 @@ pub enum ReadError {
     /// sizegate's principal lacks the Describe or Read permission on the topic.
     #[error("not authorized to read topic {0}: the Describe and Read permissions are required")]
     Forbidden(String),
-    /// A batch is larger than [`TopicReader::largest_batch`](crate::TopicReader::largest_batch) allows.
+    /// A batch is larger than [`TopicReader::largest_batch`](crate::TopicReader::largest_batch)
+    /// allows.
     #[error("{place} holds a batch of more than {limit} bytes")]
     BatchTooLarge {
         /// The topic, partition and offset.

@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //! * A reader receives at most what it has asked for, or a single larger batch.
-//! * A large batch stays in the socket until the permit to hold it is free, so that it is downloaded only once.
+//! * A large batch stays in the socket until the permit to hold it is free, so that it is
+//!   downloaded only once.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -43,7 +44,8 @@ pub(super) struct FetchQuestion {
     pub(super) usual_batch_bytes: u32,
     /// The size of the largest batch that is accepted.
     pub(super) max_batch_bytes: u32,
-    /// Whether the first partition is the one that the reader is waiting for. Otherwise, the question only reads ahead.
+    /// Whether the first partition is the one that the reader is waiting for. Otherwise, the
+    /// question only reads ahead.
     pub(super) is_current: bool,
     /// The longest pause that a quota may impose.
     pub(super) max_pause: Duration,
@@ -52,10 +54,12 @@ pub(super) struct FetchQuestion {
 /// One topic's part of a response.
 pub(super) struct FetchAnswer {
     pub(super) fetched: FetchedTopic,
-    /// Whether the topic was the first in its request. If not, it may lack records only because the response was full.
+    /// Whether the topic was the first in its request. If not, it may lack records only because the
+    /// response was full.
     pub(super) was_first: bool,
     pub(super) is_throttled: bool,
-    /// The permit to hold the records, if the response exceeds both the requested size and the usual batch size.
+    /// The permit to hold the records, if the response exceeds both the requested size and the
+    /// usual batch size.
     pub(super) large_batch: Option<OwnedSemaphorePermit>,
 }
 
@@ -82,7 +86,8 @@ impl Service for Fetches {
     type Answer = FetchAnswer;
     type Group = FetchGroup;
 
-    /// With one more connection for offsets and one for Metadata, a broker has at most eight connections.
+    /// With one more connection for offsets and one for Metadata, a broker has at most eight
+    /// connections.
     const MAX_IN_FLIGHT: usize = 6;
 
     fn join(&self, group: &mut FetchGroup, question: &FetchQuestion) -> bool {
@@ -96,8 +101,8 @@ impl Service for Fetches {
                 .div_ceil(Self::MAX_IN_FLIGHT as u64);
             room_bytes = question.max_bytes.max(part_bytes as u32);
         }
-        // The partitions' own limits can add up to more than the question allows. Only the request's `max_bytes`
-        // caps their total.
+        // The partitions' own limits can add up to more than the question allows. Only the
+        // request's `max_bytes` caps their total.
         let limits = question.partitions.iter();
         let limits = limits.map(|it| it.partition_max_bytes.cast_unsigned());
         if limits.fold(0, u32::saturating_add) > question.max_bytes {

@@ -57,7 +57,8 @@ pub(super) struct LeadersGroup {
     has_retry: bool,
 }
 
-/// The Metadata requests. Each goes to the broker that answered the previous one, or to any broker if that is not possible.
+/// The Metadata requests. Each goes to the broker that answered the previous one, or to any broker
+/// if that is not possible.
 pub(super) struct Leaders {
     links: Arc<Links>,
     peer: Mutex<Option<HostPort>>,

@@ -15,7 +15,8 @@ use crate::client::link::Link;
 use crate::control_plane::ControlPlane;
 use crate::timeouts::OPEN_TIMEOUT;
 
-/// The bounds of the concurrency limit, in bytes. The smallest limit admits one request, and the initial one eight.
+/// The bounds of the concurrency limit, in bytes. The smallest limit admits one request, and the
+/// initial one eight.
 pub(super) const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
     smallest: 512 << 10,
     first: 4 << 20,
@@ -84,7 +85,8 @@ impl Links {
         }
     }
 
-    /// Closes the idle links to a broker. If one link has failed, the others have usually failed too.
+    /// Closes the idle links to a broker. If one link has failed, the others have usually failed
+    /// too.
     pub(super) fn close_idle(&self, peer: &HostPort) {
         self.idle.lock().retain(|link| link.peer() != peer);
     }

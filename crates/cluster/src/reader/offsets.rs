@@ -22,8 +22,9 @@ pub enum Position {
     Start,
     /// The high watermark, just after the last record.
     End,
-    /// The first record at or after this time, in milliseconds since the Unix epoch. Its offset is negative if the broker finds
-    /// none, which also happens if the first segment with such a record has deleted it.
+    /// The first record at or after this time, in milliseconds since the Unix epoch. Its offset is
+    /// negative if the broker finds none, which also happens if the first segment with such a
+    /// record has deleted it.
     Time(i64),
 }
 
@@ -89,8 +90,8 @@ impl TopicReader {
         Ok(ranges.collect())
     }
 
-    /// Like [`TopicReader::ranges`], from the first record at or after a time. If the broker finds none although the last batch
-    /// is that recent, the whole log is returned.
+    /// Like [`TopicReader::ranges`], from the first record at or after a time. If the broker finds
+    /// none although the last batch is that recent, the whole log is returned.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -126,8 +127,8 @@ impl TopicReader {
         Ok(ranges)
     }
 
-    /// Waits until consumers can read every record that the partitions' leaders have now. With `acks=1`, a record is
-    /// acknowledged before that.
+    /// Waits until consumers can read every record that the partitions' leaders have now. With
+    /// `acks=1`, a record is acknowledged before that.
     ///
     /// # Errors
     /// A high watermark does not advance, or see [`ReadError`].
@@ -155,7 +156,8 @@ impl TopicReader {
         }
     }
 
-    /// Asks for the offsets that are still missing, until all are known or the first missing one fails permanently.
+    /// Asks for the offsets that are still missing, until all are known or the first missing one
+    /// fails permanently.
     async fn look_up(
         &mut self,
         mut method: Method,

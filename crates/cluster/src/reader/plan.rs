@@ -1,13 +1,15 @@
 //! Divides a reader's share of the concurrency limit among the leaders of its next partitions.
 //!
-//! A broker fills a response in the order of the request, so later partitions get the room that the current one leaves. Each
-//! leader gets an equal part of the share for reading ahead, and is asked again once half of its part is free.
+//! A broker fills a response in the order of the request, so later partitions get the room that the
+//! current one leaves. Each leader gets an equal part of the share for reading ahead, and is asked
+//! again once half of its part is free.
 
 use std::collections::VecDeque;
 
 use super::cursor::Cursor;
 
-/// The maximum number of partitions in one round of requests. Their entries fit into the allowance for a response's envelope.
+/// The maximum number of partitions in one round of requests. Their entries fit into the allowance
+/// for a response's envelope.
 pub(super) const MAX_PARTITIONS: usize = 512;
 /// The smallest part that is worth a request to another leader.
 const MIN_PART_BYTES: u32 = 128 << 10;
@@ -30,7 +32,8 @@ pub(super) struct Sizes {
 }
 
 impl Sizes {
-    /// Rounds a request down to just over whole batches. A broker fills the rest with a partial batch, which is wasted.
+    /// Rounds a request down to just over whole batches. A broker fills the rest with a partial
+    /// batch, which is wasted.
     fn whole_batches(self, bytes: u32) -> u32 {
         match bytes.checked_rem(self.batch_bytes) {
             Some(rest) if rest < bytes => {

@@ -1,12 +1,12 @@
 //! Merges the questions that readers ask at the same time into few requests.
 //!
-//! A reader asks about its own topic and retries on its own, so it does not know which other readers
-//! share its request.
+//! A reader asks about its own topic and retries on its own, so it does not know which other
+//! readers share its request.
 //!
 //! Invariants:
 //! * An answer comes from a request that was sent after its question was asked. Nothing is cached.
-//! * A failure is conclusive only if it cannot have been caused by other questions, other requests or a
-//!   stale connection.
+//! * A failure is conclusive only if it cannot have been caused by other questions, other requests
+//!   or a stale connection.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,8 +23,9 @@ use super::links::{Links, TakenLink};
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 
-/// If an attempt to connect fails after at least this time, the questions that waited behind it fail too. A quicker
-/// failure does not affect them: a broker that limits its connections refuses one at once, and may accept the next.
+/// If an attempt to connect fails after at least this time, the questions that waited behind it
+/// fail too. A quicker failure does not affect them: a broker that limits its connections refuses
+/// one at once, and may accept the next.
 const SLOW_CONNECT: Duration = Duration::from_secs(1);
 
 /// One kind of request, which can carry the questions of several readers.
@@ -144,9 +145,11 @@ impl<S: Service> Queue<S> {
 /// The state of a service after its latest requests, which limits the size of the next group.
 #[derive(Clone, Copy)]
 enum State {
-    /// The broker responds. After a group has failed, `max_questions` restarts at one, and doubles with each answer.
+    /// The broker responds. After a group has failed, `max_questions` restarts at one, and doubles
+    /// with each answer.
     Answering { max_questions: usize },
-    /// A single question has timed out. Groups are not split, because each part would time out in turn.
+    /// A single question has timed out. Groups are not split, because each part would time out in
+    /// turn.
     Silent,
 }
 
@@ -277,8 +280,9 @@ impl<S: Service> Sender<S> {
         }
     }
 
-    /// Rules out one possible cause of a failed request before its retry: a stale connection, or the other questions in its
-    /// group. Returns whether neither can be the cause, so that each question would also have failed alone.
+    /// Rules out one possible cause of a failed request before its retry: a stale connection, or
+    /// the other questions in its group. Returns whether neither can be the cause, so that each
+    /// question would also have failed alone.
     fn isolate_failure(&self, taken: &TakenLink, error: &CallError, questions: usize) -> bool {
         if taken.is_reused && error.is_transient() {
             self.links.close_idle(taken.link.peer());
@@ -304,8 +308,8 @@ fn fail_all<A>(replies: Vec<oneshot::Sender<Result<A, Failure>>>, failure: &Fail
     }
 }
 
-/// Reports a failure to the concurrency limit. A lost connection counts as a timeout, because a broker can
-/// limit the number of connections.
+/// Reports a failure to the concurrency limit. A lost connection counts as a timeout, because a
+/// broker can limit the number of connections.
 fn report_failure(permit: Permit<'_>, error: CallError, would_fail_alone: bool) -> Failure {
     let mut is_conclusive = would_fail_alone;
     if error.is_transient() {

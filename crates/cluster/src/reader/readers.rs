@@ -1,8 +1,8 @@
 //! Shares requests, connections and memory among the readers of one command.
 //!
 //! Invariants:
-//! * A reader needs a turn to fetch. Those that have one divide the concurrency limit among themselves,
-//!   and each holds at most twice its share. A share has room for one ordinary batch.
+//! * A reader needs a turn to fetch. Those that have one divide the concurrency limit among
+//!   themselves, and each holds at most twice its share. A share has room for one ordinary batch.
 //! * Only one reader at a time holds a response that exceeds both its share and an ordinary batch.
 //! * Only one reader at a time holds a decompressed batch.
 

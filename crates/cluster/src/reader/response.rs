@@ -13,7 +13,8 @@ use sizegate_protocol::wire::{Malformed, MalformedReason, Reader};
 use super::batch::StoredBatch;
 use crate::client::responses::throttle_time;
 
-/// The versions that return record batches as they are stored (Kafka 0.11) and identify topics by name.
+/// The versions that return record batches as they are stored (Kafka 0.11) and identify topics by
+/// name.
 pub(crate) const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
 
 /// The error code and the records of each partition of one topic.
@@ -127,7 +128,8 @@ impl FetchedPartition {
         }
     }
 
-    /// Returns the complete batches that contain offsets from `from` on. The broker may truncate the last batch.
+    /// Returns the complete batches that contain offsets from `from` on. The broker may truncate
+    /// the last batch.
     pub(crate) fn batches(&self, from: i64) -> Result<VecDeque<StoredBatch>, Malformed> {
         let mut rest = self.records.clone();
         let mut found = VecDeque::new();
@@ -157,7 +159,8 @@ impl FetchedPartition {
             }
             BatchPrefix::Cut | BatchPrefix::Whole { .. } => {}
         }
-        // Since Fetch version 3, the first batch is always complete and contains the requested offset.
+        // Since Fetch version 3, the first batch is always complete and contains the requested
+        // offset.
         if found.is_empty() && (complete_batches > 0 || !rest.is_empty()) {
             return Err(Malformed::new("records", MalformedReason::Truncated));
         }

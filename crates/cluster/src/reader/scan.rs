@@ -15,8 +15,9 @@ pub struct ScannedBatch {
     pub opened: Result<OpenBatch, OpenBatchError>,
 }
 
-/// A cursor over the batches of a topic. It includes aborted transactions, and skips control batches. Once it has returned
-/// an opened batch, the other scans of the same [`Readers`](super::Readers) cannot open one until it is used again or dropped.
+/// A cursor over the batches of a topic. It includes aborted transactions, and skips control
+/// batches. Once it has returned an opened batch, the other scans of the same
+/// [`Readers`](super::Readers) cannot open one until it is used again or dropped.
 pub struct TopicScan<'a> {
     /// The underlying cursor.
     pub batches: Batches<'a>,

@@ -1,4 +1,5 @@
-//! Tests cached limits while a broker fails. They keep their last value, and the status reports their growing age.
+//! Tests cached limits while a broker fails. They keep their last value, and the status reports
+//! their growing age.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -75,7 +76,8 @@ async fn cached_limits_keep_their_last_value_while_refreshes_fail() {
             })
             .await;
         let status = running.cluster.status();
-        // An unresponsive broker times out only after 30 s. Until then, the control plane is up but its data is stale.
+        // An unresponsive broker times out only after 30 s. Until then, the control plane is up but
+        // its data is stale.
         assert!(!status.is_up || what == "is slow", "{what}: {status:?}");
         assert_eq!(
             topic.batch_limit(),

@@ -1,4 +1,5 @@
-//! Tests the control plane and the health check against a listener that closes the connection instead of answering Metadata.
+//! Tests the control plane and the health check against a listener that closes the connection
+//! instead of answering Metadata.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,8 +12,8 @@ use super::setup::{address_of, config_for, start_scripted};
 use super::{Running, run};
 use crate::clock;
 
-/// Starts a broker, a control plane and its health check. While the returned flag is set, the broker closes the connection
-/// when it receives a Metadata request.
+/// Starts a broker, a control plane and its health check. While the returned flag is set, the
+/// broker closes the connection when it receives a Metadata request.
 fn start(closes: bool) -> (Broker, Arc<AtomicBool>, Running) {
     let closes = Arc::new(AtomicBool::new(closes));
     let for_script = Arc::clone(&closes);
@@ -51,8 +52,9 @@ async fn a_paused_check_sends_only_api_versions_and_withdraws_the_trust_in_its_b
     check_until(&running, &broker, ApiKey::ApiVersions, 3).await;
     let sent = broker.control_requests(ApiKey::Metadata);
 
-    // Open a separate link, which the pause does not affect. Its response makes the control plane trust the broker to serve
-    // clients without a login. A concurrent request could have the same effect.
+    // Open a separate link, which the pause does not affect. Its response makes the control plane
+    // trust the broker to serve clients without a login. A concurrent request could have the same
+    // effect.
     closes.store(false, Ordering::SeqCst);
     let deadline = sizegate_net::deadline_in(super::TEST_TIMEOUT);
     let link = crate::Link::open(&control_plane.connector, &address, None, deadline);

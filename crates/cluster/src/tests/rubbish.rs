@@ -37,7 +37,8 @@ async fn impossible_array_counts_are_refused_before_decoding() {
         (ApiKey::Metadata, [&[0; 4], huge_varint].concat()),
         // A throttle time, then an array that claims 4 billion results.
         (ApiKey::DescribeConfigs, [&[0; 4], huge_varint].concat()),
-        // A throttle time, then one result with no error and an empty name. The result claims 4 billion configs.
+        // A throttle time, then one result with no error and an empty name. The result claims 4
+        // billion configs.
         (
             ApiKey::DescribeConfigs,
             [&[0; 4], &[2, 0, 0, 0, 2, 1][..], huge_varint].concat(),

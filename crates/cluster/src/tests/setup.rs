@@ -12,7 +12,8 @@ pub(super) fn start_broker() -> Broker {
     start_scripted(|_| None)
 }
 
-/// Starts a broker that follows `script`. If the script returns `None` for a request, the broker answers normally.
+/// Starts a broker that follows `script`. If the script returns `None` for a request, the broker
+/// answers normally.
 pub(super) fn start_scripted(
     script: impl Fn(&Request) -> Option<Vec<Step>> + Send + Sync + 'static,
 ) -> Broker {
@@ -28,7 +29,8 @@ pub(super) fn cluster_with(topics: &[(&str, i32, u64)]) -> Cluster {
     }
 }
 
-/// Starts a broker for `cluster`. An unexpected request causes a panic, which closes the connection.
+/// Starts a broker for `cluster`. An unexpected request causes a panic, which closes the
+/// connection.
 pub(super) fn start_serving(
     cluster: Cluster,
     script: impl Fn(&Request) -> Option<Vec<Step>> + Send + Sync + 'static,

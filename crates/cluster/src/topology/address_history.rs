@@ -1,16 +1,17 @@
 //! Decides when a broker has left an address, so that its sessions to that address must close.
 //!
-//! A new address counts at once. A return to the previous address counts only after every list has named it for [`SETTLE_TIME`],
-//! because a broker that has lost its controller keeps listing the others at their previous addresses. While the lists keep
-//! alternating between two addresses, either may be the stale one, so the broker has left neither.
+//! A new address counts at once. A return to the previous address counts only after every list has
+//! named it for [`SETTLE_TIME`], because a broker that has lost its controller keeps listing the
+//! others at their previous addresses. While the lists keep alternating between two addresses,
+//! either may be the stale one, so the broker has left neither.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use sizegate_config::HostPort;
 
-/// How long every broker list must name a broker's previous address before sizegate accepts that the broker has returned to it.
-/// It exceeds the default interval between refreshes.
+/// How long every broker list must name a broker's previous address before sizegate accepts that
+/// the broker has returned to it. It exceeds the default interval between refreshes.
 const SETTLE_TIME: Duration = Duration::from_secs(45);
 /// The number of earlier addresses that are kept. Sessions close soon after their address is left.
 const MAX_LEFT_ADDRESSES: usize = 4;
@@ -33,7 +34,8 @@ struct Addresses {
     returned_at: Option<Instant>,
     /// Whether a list has named the settled address again after another had named the previous one.
     has_alternated: bool,
-    /// The last time at which the lists alternated again. It is cleared after they have agreed for [`SETTLE_TIME`].
+    /// The last time at which the lists alternated again. It is cleared after they have agreed for
+    /// [`SETTLE_TIME`].
     disputed_at: Option<Instant>,
 }
 
@@ -76,15 +78,17 @@ impl AddressHistory {
             }
             Some(at) if now.saturating_duration_since(at) < SETTLE_TIME => Listing::StillDoubtful,
             Some(_) => {
-                // There is no previous address now: if these lists were stale, the other address must count again at once.
+                // There is no previous address now: if these lists were stale, the other address
+                // must count again at once.
                 known.settle(address);
                 Listing::Changed
             }
         }
     }
 
-    /// Records that a client was told `address`, although only the control plane's lists count. A broker is questioned once for
-    /// each of its addresses, because a cluster may tell every client another one.
+    /// Records that a client was told `address`, although only the control plane's lists count. A
+    /// broker is questioned once for each of its addresses, because a cluster may tell every client
+    /// another one.
     pub(crate) fn question(&mut self, node_id: i32, address: &HostPort) -> Listing {
         let brokers = &mut self.0;
         let is_new = |known: &&mut Addresses| {
@@ -162,7 +166,8 @@ mod tests {
         }
     }
 
-    /// Records broker 1 at each port after that many milliseconds. Returns the ports 1 and 2 that it has left by then.
+    /// Records broker 1 at each port after that many milliseconds. Returns the ports 1 and 2 that
+    /// it has left by then.
     fn left_after(lists: &[(u64, u16)]) -> Vec<u16> {
         let mut history = AddressHistory::default();
         let start = Instant::now();

@@ -1,6 +1,8 @@
-//! Learns which brokers are live and where they are, and chooses the addresses that a new connection tries.
+//! Learns which brokers are live and where they are, and chooses the addresses that a new
+//! connection tries.
 //!
-//! Invariant: if the control plane has a listener of its own, the addresses of the two listeners never mix.
+//! Invariant: if the control plane has a listener of its own, the addresses of the two listeners
+//! never mix.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -28,8 +30,9 @@ impl Topology {
 
     /// Lists where a connection of this kind may find a broker, best first.
     ///
-    /// The control plane tries the last good address, then the bootstrap servers, then the known brokers. For a client, a busy
-    /// replica prefers the known brokers, as Kafka's clients do (KIP-899), and an idle one prefers the bootstrap servers.
+    /// The control plane tries the last good address, then the bootstrap servers, then the known
+    /// brokers. For a client, a busy replica prefers the known brokers, as Kafka's clients do
+    /// (KIP-899), and an idle one prefers the bootstrap servers.
     pub(crate) fn candidates(&mut self, source: Source) -> Vec<HostPort> {
         let is_busy = self.is_busy();
         let listener = self.listener_mut(source);
@@ -66,7 +69,8 @@ impl Topology {
         let listing = listings.fold(Listing::Unchanged, Listing::max);
         let mut brokers = BTreeMap::new();
         let node_ids = Vec::from_iter(BTreeSet::from_iter(all.iter().map(|(node_id, _)| *node_id)));
-        // The client's broker may be behind, so only a refresh discards a broker and the settings that were read from it.
+        // The client's broker may be behind, so only a refresh discards a broker and the settings
+        // that were read from it.
         if self.defers_to_control_plane(source, at) {
             brokers.clone_from(&self.own.brokers);
         }
@@ -107,7 +111,8 @@ impl Topology {
         if source == Source::Session {
             self.named_at = Some(at.now);
         }
-        // A cluster can tell each client another address, so that is no evidence that the broker has left one.
+        // A cluster can tell each client another address, so that is no evidence that the broker
+        // has left one.
         if self.defers_to_control_plane(source, at) {
             self.history.question(node_id, address)
         } else if self.is_clients_listener(source) {
@@ -117,7 +122,8 @@ impl Topology {
         }
     }
 
-    /// Returns whether this is a client's response, and the control plane is up on the same listener.
+    /// Returns whether this is a client's response, and the control plane is up on the same
+    /// listener.
     fn defers_to_control_plane(&self, source: Source, at: Moment) -> bool {
         source == Source::Session && self.clients.is_none() && at.is_up
     }
@@ -131,7 +137,8 @@ impl Topology {
         self.history.clear();
     }
 
-    /// Adds the actions for the most important listing of a response. `has_changed` tells whether any id or address is new.
+    /// Adds the actions for the most important listing of a response. `has_changed` tells whether
+    /// any id or address is new.
     fn react(&mut self, source: Source, listing: Listing, has_changed: bool) {
         if has_changed || listing == Listing::Changed {
             self.outcome.actions.push(Action::UpdateBrokers);

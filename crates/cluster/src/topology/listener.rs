@@ -18,7 +18,8 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Creates a listener without known brokers. `seed` decides the order in which they will be tried.
+    /// Creates a listener without known brokers. `seed` decides the order in which they will be
+    /// tried.
     pub(crate) fn new(bootstrap_servers: Vec<HostPort>, seed: u64) -> Self {
         Self {
             bootstrap_servers,
@@ -31,7 +32,8 @@ impl Listener {
         self.brokers.get(&node_id)
     }
 
-    /// Lists the known brokers in this replica's own order, so that the replicas do not all choose the same one.
+    /// Lists the known brokers in this replica's own order, so that the replicas do not all choose
+    /// the same one.
     pub(crate) fn brokers(&self) -> Vec<(i32, HostPort)> {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let mut brokers = Vec::from_iter(self.brokers.clone());
@@ -53,14 +55,16 @@ impl Listener {
         self.brokers.values().any(|known| known == address)
     }
 
-    /// Returns whether every bootstrap server is a known broker, so that none can lead to another cluster unnoticed.
+    /// Returns whether every bootstrap server is a known broker, so that none can lead to another
+    /// cluster unnoticed.
     pub(crate) fn bootstraps_at_known_brokers(&self) -> bool {
         self.bootstrap_servers
             .iter()
             .all(|to| self.has_broker_at(to))
     }
 
-    /// Returns whether there are known brokers, and the report has a broker at each of their addresses.
+    /// Returns whether there are known brokers, and the report has a broker at each of their
+    /// addresses.
     pub(super) fn is_listed_in(&self, report: &Report) -> bool {
         let is_listed = |known| report.addresses().any(|at| at == known);
         !self.brokers.is_empty() && self.brokers.values().all(is_listed)

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use sizegate_config::HostPort;
 
-/// The last position of the best alternative address. A client's connection tries only six candidates.
+/// The last position of the best alternative address. A client's connection tries only six
+/// candidates.
 const LAST_ALTERNATIVE_POSITION: usize = 5;
 
 /// The results of earlier connections, which decide the order in which addresses are tried.
@@ -25,8 +26,8 @@ struct Good {
 }
 
 impl Ranking {
-    /// Returns `preferred` and then `alternatives`, without duplicates. In each of the two groups, the last good address
-    /// comes first and demoted addresses come last.
+    /// Returns `preferred` and then `alternatives`, without duplicates. In each of the two groups,
+    /// the last good address comes first and demoted addresses come last.
     pub(crate) fn order(&self, preferred: &[HostPort], alternatives: &[HostPort]) -> Vec<HostPort> {
         let mut seen = HashSet::new();
         let mut all = Vec::new();
@@ -60,7 +61,8 @@ impl Ranking {
         self.put_first(address, true);
     }
 
-    /// Makes a broker the first of its group, because it has newer metadata than the others may have.
+    /// Makes a broker the first of its group, because it has newer metadata than the others may
+    /// have.
     pub(crate) fn promote(&mut self, address: &HostPort) {
         self.confirm(address);
         self.promotions = self.promotions.wrapping_add(1);
@@ -71,7 +73,8 @@ impl Ranking {
         self.promotions
     }
 
-    /// Makes an address that has answered only ApiVersions the first of its group, unless it is demoted.
+    /// Makes an address that has answered only ApiVersions the first of its group, unless it is
+    /// demoted.
     pub(crate) fn prefer(&mut self, address: &HostPort) {
         if !self.demoted.contains(address) {
             let is_confirmed = self.is_confirmed(address);
@@ -79,7 +82,8 @@ impl Ranking {
         }
     }
 
-    /// Makes an address the first of its group although it has answered only ApiVersions, because none did better.
+    /// Makes an address the first of its group although it has answered only ApiVersions, because
+    /// none did better.
     pub(crate) fn fall_back_to(&mut self, address: &HostPort) {
         self.put_first(address, false);
     }

@@ -1,7 +1,8 @@
 //! Decides which cluster the replica serves. [`Topology::judge`] is the whole rule.
 //!
-//! A busy replica stays with its cluster while a known broker answers for it, and any other replica follows the bootstrap
-//! servers. A missing id and a bootstrap server that does not answer are no evidence of a move.
+//! A busy replica stays with its cluster while a known broker answers for it, and any other replica
+//! follows the bootstrap servers. A missing id and a bootstrap server that does not answer are no
+//! evidence of a move.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,8 +12,8 @@ use sizegate_protocol::text::printable;
 
 use super::{Action, KnownBrokers, Moment, Report, Source, Topology};
 
-/// The minimum interval between moves to a cluster at the same addresses. Each move closes every client's connection, and
-/// brokers behind another proxy may keep reporting different ids.
+/// The minimum interval between moves to a cluster at the same addresses. Each move closes every
+/// client's connection, and brokers behind another proxy may keep reporting different ids.
 const MIN_REBUILD_INTERVAL: Duration = Duration::from_mins(1);
 /// The maximum number of ids that are adopted within that interval.
 const MAX_IDS_PER_INTERVAL: usize = 4;
@@ -56,12 +57,13 @@ impl Rebuilds {
 }
 
 impl Topology {
-    /// Judges a report with another cluster id. `probe` is `None` for a single response, and otherwise says that no bootstrap
-    /// server has contradicted the report.
+    /// Judges a report with another cluster id. `probe` is `None` for a single response, and
+    /// otherwise says that no bootstrap server has contradicted the report.
     fn judge(&mut self, report: &Report, probe: Option<KnownBrokers>, now: Instant) -> Verdict {
         let listener = self.listener(report.source);
         let is_for_client = report.source == Source::Session;
-        // A client needs its answer now, whereas the control plane first asks all bootstrap servers.
+        // A client needs its answer now, whereas the control plane first asks all bootstrap
+        // servers.
         let follows = listener.bootstrap_servers.contains(&report.server)
             && !self.is_busy()
             && (is_for_client || probe.is_some());
@@ -107,8 +109,9 @@ impl Topology {
         }
     }
 
-    /// Returns whether a response without an id would replace all brokers of a busy replica whose cluster has one. A client's
-    /// response does not count, because old versions of Metadata have no id.
+    /// Returns whether a response without an id would replace all brokers of a busy replica whose
+    /// cluster has one. A client's response does not count, because old versions of Metadata have
+    /// no id.
     fn is_from_stranger(&self, report: &Report) -> bool {
         let mut addresses = report.addresses().chain([&report.server]);
         report.source == Source::ControlPlane
@@ -152,8 +155,8 @@ impl Topology {
         self.disagreement = note;
     }
 
-    /// Returns whether a report can cause a move. Once a client's connection has reported the cluster's id, reports from the
-    /// admin listener cannot.
+    /// Returns whether a report can cause a move. Once a client's connection has reported the
+    /// cluster's id, reports from the admin listener cannot.
     const fn can_decide(&self, report: &Report) -> bool {
         self.is_clients_listener(report.source) || !self.is_from_clients
     }
@@ -165,7 +168,8 @@ impl Topology {
             Verdict::Move { is_rebuilt } => {
                 self.generation = self.generation.next();
                 self.is_rebuilt = is_rebuilt;
-                // The move comes first, so that whoever reads the new id also sees that its connection is obsolete.
+                // The move comes first, so that whoever reads the new id also sees that its
+                // connection is obsolete.
                 self.outcome.actions.push(Action::Move(self.generation));
                 self.adopt(id);
                 self.is_from_clients = self.is_clients_listener(report.source);
@@ -193,12 +197,13 @@ impl Topology {
         self.outcome.actions.push(Action::Adopt(id));
     }
 
-    /// Avoids the addresses that a rejected response shows to belong to another cluster, and asks for a probe if the replica
-    /// might have to move to that cluster.
+    /// Avoids the addresses that a rejected response shows to belong to another cluster, and asks
+    /// for a probe if the replica might have to move to that cluster.
     fn record_rejection(&mut self, report: &Report) {
         let listener = self.listener(report.source);
         let claimed = Vec::from_iter(report.addresses().filter(|at| listener.has_broker_at(at)));
-        // The brokers of a rebuilt cluster start one at a time. A cluster with any unknown address is unrelated.
+        // The brokers of a rebuilt cluster start one at a time. A cluster with any unknown address
+        // is unrelated.
         let may_be_rebuilt = claimed.len() == report.brokers.len();
         let is_from_broker = listener.has_broker_at(&report.server);
         if self.can_decide(report)
@@ -218,7 +223,8 @@ impl Topology {
         }
     }
 
-    /// Lists the known brokers on the clients' listener whose addresses no other cluster has claimed, best first.
+    /// Lists the known brokers on the clients' listener whose addresses no other cluster has
+    /// claimed, best first.
     pub(crate) fn unclaimed_brokers(&self) -> Vec<HostPort> {
         let mut brokers = self.listener(Source::Session).ranked_brokers();
         brokers.retain(|to| !self.taken_over.contains(to));

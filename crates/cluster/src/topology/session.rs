@@ -1,4 +1,5 @@
-//! Decides whether a client's session leads to the cluster that the replica serves, and whether the replica is busy.
+//! Decides whether a client's session leads to the cluster that the replica serves, and whether the
+//! replica is busy.
 
 use std::time::{Duration, Instant};
 
@@ -7,8 +8,8 @@ use sizegate_config::HostPort;
 use super::Topology;
 use crate::generation::Generation;
 
-/// The time in which a client logs in and asks for metadata. The Java client allows a connection 10 s
-/// (`socket.connection.setup.timeout.ms`).
+/// The time in which a client logs in and asks for metadata. The Java client allows a connection
+/// 10 s (`socket.connection.setup.timeout.ms`).
 const STARTUP_TIME: Duration = Duration::from_secs(10);
 
 /// The state of a client's session, as far as it concerns the cluster's identity.
@@ -19,11 +20,13 @@ pub(crate) struct Session {
     is_bootstrap: bool,
     /// Whether the session makes the replica busy.
     is_counted: bool,
-    /// Whether the session is connected to a known broker's address, which no other cluster has claimed.
+    /// Whether the session is connected to a known broker's address, which no other cluster has
+    /// claimed.
     is_at_known_broker: bool,
     /// Whether a Metadata response on the session's own connection was admitted.
     is_admitted: bool,
-    /// Whether only such a response can verify the session, because the control plane uses another listener.
+    /// Whether only such a response can verify the session, because the control plane uses another
+    /// listener.
     needs_own_response: bool,
 }
 
@@ -41,13 +44,15 @@ impl Session {
         }
     }
 
-    /// Records that a Metadata response on the session's connection was admitted in this generation.
+    /// Records that a Metadata response on the session's connection was admitted in this
+    /// generation.
     pub(crate) const fn admit(&mut self, generation: Generation) {
         self.generation = generation;
         self.is_admitted = true;
     }
 
-    /// Returns whether the session's connection is known to lead to the cluster that the replica serves.
+    /// Returns whether the session's connection is known to lead to the cluster that the replica
+    /// serves.
     pub(crate) const fn is_verified(&self) -> bool {
         self.is_admitted || self.is_at_known_broker && !self.needs_own_response
     }
@@ -73,15 +78,17 @@ impl Topology {
         self.busy_sessions = self.busy_sessions.saturating_sub(session.is_counted.into());
     }
 
-    /// Returns whether a session that has not connected yet will be verified, whichever address it reaches.
+    /// Returns whether a session that has not connected yet will be verified, whichever address it
+    /// reaches.
     pub(crate) fn will_verify(&self, session: &Session) -> bool {
         self.clients.is_none()
             && self.taken_over.is_empty()
             && (!session.is_bootstrap || self.own.bootstraps_at_known_brokers())
     }
 
-    /// Returns whether a session must close because of a move. A session that is just starting may stay, because its connection
-    /// may already lead to the new cluster: such sessions often cause the move.
+    /// Returns whether a session must close because of a move. A session that is just starting may
+    /// stay, because its connection may already lead to the new cluster: such sessions often cause
+    /// the move.
     pub(crate) fn is_obsolete(&self, session: &mut Session, now: Instant) -> bool {
         let is_starting =
             !session.is_admitted && now.saturating_duration_since(session.opened_at) < STARTUP_TIME;
@@ -89,7 +96,8 @@ impl Topology {
             // Its first Metadata response decides.
             return false;
         }
-        // A rebuild ends all connections of the old cluster, so a new connection that still works leads to the new one.
+        // A rebuild ends all connections of the old cluster, so a new connection that still works
+        // leads to the new one.
         if is_starting && self.is_rebuilt && session.generation.next() == self.generation {
             session.generation = self.generation;
         }

@@ -1,5 +1,5 @@
-//! Drives the state machine with seeded random histories, as the tasks and the sessions would, and checks the documented rule
-//! after every event. `TOPOLOGY_SEEDS` sets the number of histories.
+//! Drives the state machine with seeded random histories, as the tasks and the sessions would, and
+//! checks the documented rule after every event. `TOPOLOGY_SEEDS` sets the number of histories.
 
 mod world;
 
@@ -52,7 +52,8 @@ fn every_history_follows_the_documented_rule() {
     );
 }
 
-/// A health check reaches the name if it began while the replica was idle, or if the known brokers take over a second to answer.
+/// A health check reaches the name if it began while the replica was idle, or if the known brokers
+/// take over a second to answer.
 #[test]
 fn a_response_without_an_id_does_not_replace_the_brokers_of_a_busy_replica() {
     for (is_busy, listed, expected) in [(true, "b0", "a0"), (true, "a0", "a0"), (false, "b0", "b0")]
@@ -108,7 +109,8 @@ struct Replica {
     /// The reports since the last move.
     reports: Vec<Report>,
     has_heard_from_clients: bool,
-    /// The addresses that another cluster has claimed. The replica cannot know that one is back until it has answered Metadata.
+    /// The addresses that another cluster has claimed. The replica cannot know that one is back
+    /// until it has answered Metadata.
     claimed: Vec<HostPort>,
     rebuilt_at: Option<Instant>,
     closed_sessions: usize,
@@ -224,7 +226,8 @@ impl Replica {
         let mut session = Session::new(self.generation, node_id.is_none(), self.at.now);
         self.topology
             .handle(Event::SessionConnected(&mut session, &address), self.at);
-        // Most changes of the cluster are recognised by its addresses, so only the quiet steps have other hosts.
+        // Most changes of the cluster are recognised by its addresses, so only the quiet steps have
+        // other hosts.
         let prefixes: &[&str] = if self.world.has_changed() {
             &[""]
         } else {
@@ -327,7 +330,8 @@ impl Replica {
         self.wake_sessions();
     }
 
-    /// Supplies a response, and checks that a rebuild is followed. Returns whether the response may be used.
+    /// Supplies a response, and checks that a rebuild is followed. Returns whether the response may
+    /// be used.
     fn respond(&mut self, report: &Report) -> bool {
         let known = self.known(report.source);
         let id = report.id.clone().unwrap();
@@ -371,7 +375,8 @@ impl Replica {
         is_used
     }
 
-    /// Supplies an event, records its actions, and checks that any change of the cluster was allowed.
+    /// Supplies an event, records its actions, and checks that any change of the cluster was
+    /// allowed.
     fn supply(&mut self, event: Event<'_>) -> Outcome {
         self.log.push(format!("{event:?}"));
         let id = self.id();

@@ -1,4 +1,5 @@
-//! Finds limits that can never be the reason for a refusal, using the arithmetic of Kafka's record format.
+//! Finds limits that can never be the reason for a refusal, using the arithmetic of Kafka's record
+//! format.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES, estimate};
 use sizegate_protocol::inspect::ratio_bytes;
@@ -7,8 +8,8 @@ use sizegate_protocol::vocabulary::Gate;
 use crate::types::sizes::size_text;
 use crate::types::{BatchLimit, Limits};
 
-/// The minimum and maximum bytes that a magic-2 record adds to its key, value and headers: length, attributes,
-/// timestamp delta and offset delta (Kafka's `DefaultRecord`).
+/// The minimum and maximum bytes that a magic-2 record adds to its key, value and headers: length,
+/// attributes, timestamp delta and offset delta (Kafka's `DefaultRecord`).
 const MIN_RECORD_OVERHEAD_BYTES: u64 = 1 + 1 + 1 + 1;
 const MAX_RECORD_OVERHEAD_BYTES: u64 = 5 + 1 + 10 + 5;
 
@@ -108,9 +109,11 @@ fn smallest_record_with_part(part_bytes: u64) -> u64 {
     with_length(with_length(part_bytes).saturating_add(OVERHEAD_BYTES))
 }
 
-/// Returns the size of the smallest record whose headers have `headers_bytes`: one header with an empty name.
+/// Returns the size of the smallest record whose headers have `headers_bytes`: one header with an
+/// empty name.
 fn smallest_record_with_headers(headers_bytes: u64) -> u64 {
-    // Attributes, two deltas, a null key, a null value, the header count and the length of the empty name.
+    // Attributes, two deltas, a null key, a null value, the header count and the length of the
+    // empty name.
     const OVERHEAD_BYTES: u64 = 1 + 1 + 1 + 1 + 1 + 1 + 1;
     with_length(with_length(headers_bytes).saturating_add(OVERHEAD_BYTES))
 }
@@ -157,23 +160,25 @@ mod tests {
         path
     }
 
-    /// Tests the size at which a limit becomes redundant. If the limit is `needed`, a record can exceed it and still satisfy the
-    /// `other` limit. If it is `redundant_from`, one byte higher, every record that exceeds it also exceeds `other`.
+    /// Tests the size at which a limit becomes redundant. If the limit is `needed`, a record can
+    /// exceed it and still satisfy the `other` limit. If it is `redundant_from`, one byte higher,
+    /// every record that exceeds it also exceeds `other`.
     #[test]
     fn a_limit_is_reported_as_redundant_only_if_it_can_never_refuse() {
         for (gate, needed, redundant_from, other) in [
             // A record of 939 bytes makes a batch of 1,000 bytes.
             ("record_bytes", 938, 939, "uncompressed_bytes: 1000"),
-            // A key or value of 991 bytes makes a record of 1,000 bytes: two length prefixes take 2 bytes each, and
-            // five other fields take 1 each.
+            // A key or value of 991 bytes makes a record of 1,000 bytes: two length prefixes take 2
+            // bytes each, and five other fields take 1 each.
             ("value_bytes", 990, 991, "record_bytes: 1000"),
             ("key_bytes", 990, 991, "record_bytes: 1000"),
-            // A header of 989 bytes makes a record of 1,000 bytes: two length prefixes take 2 bytes each, and
-            // seven other fields take 1 each.
+            // A header of 989 bytes makes a record of 1,000 bytes: two length prefixes take 2 bytes
+            // each, and seven other fields take 1 each.
             ("headers_bytes", 988, 989, "record_bytes: 1000"),
             ("value_bytes", 929, 930, "uncompressed_bytes: 1000"),
-            // A value of 914 bytes has an estimate of 1,000 bytes: 61 for the batch header, 21 for the record's overhead,
-            // 2 for the value's length, and 1 each for the null key and the header count.
+            // A value of 914 bytes has an estimate of 1,000 bytes: 61 for the batch header, 21 for
+            // the record's overhead, 2 for the value's length, and 1 each for the null key and the
+            // header count.
             ("value_bytes", 913, 914, "estimate_bytes: 1000"),
         ] {
             let at = |limit: u64| redundant(&format!("{{{gate}: {limit}, {other}}}"));
@@ -195,8 +200,9 @@ mod tests {
         assert_eq!(advice_at(2_000_000).len(), 1);
     }
 
-    /// The record limit (65,536) and the estimate limit (65,600) can each be exceeded without the other. A record of 65,537
-    /// bytes may have an estimate of only 65,598, and a record of 65,536 bytes may have an estimate above 65,600.
+    /// The record limit (65,536) and the estimate limit (65,600) can each be exceeded without the
+    /// other. A record of 65,537 bytes may have an estimate of only 65,598, and a record of 65,536
+    /// bytes may have an estimate above 65,600.
     #[test]
     fn independently_reachable_limits_are_not_reported_as_redundant() {
         assert_eq!(

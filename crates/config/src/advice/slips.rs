@@ -1,4 +1,5 @@
-//! Finds slips that leave a configuration valid: typographic quotes, a missing unit, and a setting that a rule forgets.
+//! Finds slips that leave a configuration valid: typographic quotes, a missing unit, and a setting
+//! that a rule forgets.
 
 use sizegate_protocol::vocabulary::Gate;
 

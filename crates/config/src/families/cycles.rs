@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::Families;
 
 impl Families {
-    /// Returns each cycle once, as the topics along it. In a cycle, a main topic is indirectly its own member, so each
-    /// topic would need a higher limit than the one before it.
+    /// Returns each cycle once, as the topics along it. In a cycle, a main topic is indirectly its
+    /// own member, so each topic would need a higher limit than the one before it.
     pub fn cycles(&self) -> Vec<Vec<Arc<str>>> {
         let mut cycles = Vec::new();
         let mut visited: HashSet<usize> = HashSet::new();
@@ -19,8 +19,8 @@ impl Families {
         cycles
     }
 
-    /// Searches depth first along members that have families of their own; a family is entered once. It does not
-    /// recurse, because a chain of families can be longer than the stack is deep.
+    /// Searches depth first along members that have families of their own; a family is entered
+    /// once. It does not recurse, because a chain of families can be longer than the stack is deep.
     fn find_cycles_from(
         &self,
         start: usize,

@@ -1,7 +1,7 @@
 //! Finds a topic's declared families by its name alone, without listing the cluster's topics.
 //!
-//! Only declarations with an exact main topic count. If the main topic is a pattern, any client could
-//! name its topic like a member of a main topic that does not exist.
+//! Only declarations with an exact main topic count. If the main topic is a pattern, any client
+//! could name its topic like a member of a main topic that does not exist.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};

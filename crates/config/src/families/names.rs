@@ -1,8 +1,8 @@
 //! Derives a main topic from the name of a retry or dead-letter topic.
 //!
-//! The naming conventions are those of Spring Kafka, Spring Cloud Stream, SmallRye, Kafka's share groups and common
-//! practice. A name only yields candidates. Detection needs one of them to exist, whereas a
-//! [`MemberName`] depends on the name alone.
+//! The naming conventions are those of Spring Kafka, Spring Cloud Stream, SmallRye, Kafka's share
+//! groups and common practice. A name only yields candidates. Detection needs one of them to exist,
+//! whereas a [`MemberName`] depends on the name alone.
 
 use std::collections::VecDeque;
 
@@ -35,8 +35,8 @@ const PREFIXES: [(&str, MemberKind); 3] = [
     ("retry", MemberKind::Retry),
 ];
 
-/// Words that mark a dead-letter topic if they are its whole name or start it. Detection ignores these
-/// names, because they often contain no main topic.
+/// Words that mark a dead-letter topic if they are its whole name or start it. Detection ignores
+/// these names, because they often contain no main topic.
 const LEADING_WORDS: [&str; 11] = [
     "dlq",
     "dlt",
@@ -51,12 +51,12 @@ const LEADING_WORDS: [&str; 11] = [
     "dead-letter-topic",
 ];
 
-/// The commonest endings of dead-letter topics. `suggest` exempts them if it cannot list the topics, because an error
-/// handler may not have written to its topic yet.
+/// The commonest endings of dead-letter topics. `suggest` exempts them if it cannot list the
+/// topics, because an error handler may not have written to its topic yet.
 pub const DEAD_LETTER_ENDINGS: [&str; 4] = ["-dlt", "-dlq", ".DLT", ".dlq"];
 
-/// Common names of retry and dead-letter topics. The `claim` commands ask the broker for them, because if one is hidden,
-/// the list of topics may lack other members too.
+/// Common names of retry and dead-letter topics. The `claim` commands ask the broker for them,
+/// because if one is hidden, the list of topics may lack other members too.
 pub const COMMON_MEMBER_NAMES: [&str; 6] = [
     "{main}-dlt",
     "{main}.DLT",
@@ -69,8 +69,8 @@ pub const COMMON_MEMBER_NAMES: [&str; 6] = [
 /// The characters that separate the parts of a name.
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
 
-/// The maximum number of names tried for one topic. The dead-letter topic of a retry topic needs two, but a crafted
-/// name can need any number.
+/// The maximum number of names tried for one topic. The dead-letter topic of a retry topic needs
+/// two, but a crafted name can need any number.
 const MAX_ATTEMPTS: usize = 64;
 
 /// The family membership that a topic's name implies.
@@ -82,7 +82,8 @@ pub struct ImpliedFamily {
     pub kind: MemberKind,
 }
 
-/// A name that follows a convention for retry or dead-letter topics, whether or not its main topic exists.
+/// A name that follows a convention for retry or dead-letter topics, whether or not its main topic
+/// exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberName<'a> {
     name: &'a str,
@@ -140,8 +141,8 @@ pub(super) fn ends_in_error(topic: &str) -> bool {
     lower.ends_with("error") || lower.ends_with("errors")
 }
 
-/// Returns the names that result from removing one retry or dead-letter word, or `None` if there is no
-/// such word.
+/// Returns the names that result from removing one retry or dead-letter word, or `None` if there is
+/// no such word.
 fn parents(name: &str) -> Option<Vec<String>> {
     // A client can send a name of any length.
     if name.len() > MAX_TOPIC_NAME_BYTES {
@@ -214,8 +215,9 @@ fn dashed(name: &str) -> String {
     name.to_ascii_lowercase().replace(SEPARATORS, "-")
 }
 
-/// Returns the main topic and the purpose that the name of a retry or dead-letter topic implies. The main topic is the
-/// root of the chain (`orders` for `orders-retry-0-dlt`), exists, and differs from `topic`.
+/// Returns the main topic and the purpose that the name of a retry or dead-letter topic implies.
+/// The main topic is the root of the chain (`orders` for `orders-retry-0-dlt`), exists, and differs
+/// from `topic`.
 pub fn infer_family(topic: &str, exists: &dyn Fn(&str) -> bool) -> Option<ImpliedFamily> {
     let (_, kind) = all_candidates(topic)?;
     let mut attempts_left = MAX_ATTEMPTS;
@@ -252,8 +254,9 @@ fn all_candidates(name: &str) -> Option<(Vec<String>, MemberKind)> {
     ))
 }
 
-/// Removes a word from the middle of a name (`payment-deadletter.v1.events`), or one that a capital letter sets off
-/// (`TopUpEventsDeadLetter`). `error` does not count here, because ordinary names contain it.
+/// Removes a word from the middle of a name (`payment-deadletter.v1.events`), or one that a capital
+/// letter sets off (`TopUpEventsDeadLetter`). `error` does not count here, because ordinary names
+/// contain it.
 fn without_inner_word(name: &str) -> Option<(String, MemberKind)> {
     let dashed = dashed(name);
     let words = SUFFIXES
@@ -277,8 +280,8 @@ fn without_inner_word(name: &str) -> Option<(String, MemberKind)> {
     removed.min_by_key(|(parent, _)| parent.len())
 }
 
-/// Removes one prefix or suffix from `name` and returns the possible parent names, most likely first. Returns `None` if
-/// the name follows no convention.
+/// Removes one prefix or suffix from `name` and returns the possible parent names, most likely
+/// first. Returns `None` if the name follows no convention.
 fn parent_candidates(name: &str) -> Option<(Vec<&str>, MemberKind)> {
     let lower = name.to_ascii_lowercase();
     if let Some(channel) = strip_prefix_ignoring_case(name, &lower, "dead-letter-topic-") {
@@ -311,14 +314,15 @@ fn parent_candidates(name: &str) -> Option<(Vec<&str>, MemberKind)> {
     Some((candidates.collect(), kind))
 }
 
-/// Strips `prefix` case-insensitively and returns the rest in its original case, unless the rest is empty.
+/// Strips `prefix` case-insensitively and returns the rest in its original case, unless the rest is
+/// empty.
 fn strip_prefix_ignoring_case<'a>(name: &'a str, lower: &str, prefix: &str) -> Option<&'a str> {
     lower.strip_prefix(prefix)?;
     name.get(prefix.len()..).filter(|rest| !rest.is_empty())
 }
 
-/// Returns the length of the name without its suffix (separators, word and counters), and the purpose that the word
-/// implies.
+/// Returns the length of the name without its suffix (separators, word and counters), and the
+/// purpose that the word implies.
 fn stem(lower: &str) -> Option<(usize, MemberKind)> {
     // Normalises `dead_letter_queue` and `dead.letter.queue` to dashes, which preserves the length.
     let dashed = lower.replace(SEPARATORS, "-");
@@ -339,7 +343,8 @@ fn stem(lower: &str) -> Option<(usize, MemberKind)> {
     None
 }
 
-/// Strips a trailing counter, delay or version: `retry-3`, `retry_5000`, `retry_5m`, `retry-500ms`, `dlq-v2`.
+/// Strips a trailing counter, delay or version: `retry-3`, `retry_5000`, `retry_5m`, `retry-500ms`,
+/// `dlq-v2`.
 fn without_count(name: &str) -> Option<&str> {
     const UNITS: [&str; 5] = ["ms", "s", "m", "h", "d"];
     let timed = UNITS.iter().find_map(|unit| name.strip_suffix(unit));
@@ -501,7 +506,8 @@ mod tests {
             // The intermediate topics need not exist.
             ("orders-retry-7-dlt", Some("orders")),
             ("orders-dlt.DLT", Some("orders")),
-            // `a.retry` and `b-error` are named like members. They are main topics here, because `a` and `b` do not exist.
+            // `a.retry` and `b-error` are named like members. They are main topics here, because
+            // `a` and `b` do not exist.
             ("a.retry.dlq", Some("a.retry")),
             ("b-error-retry-1", Some("b-error")),
             ("orders", None),
@@ -553,8 +559,8 @@ mod tests {
         ) {
             let name = parts.concat();
             let pattern = Regex::new(PATTERN)?;
-            // The pattern also matches a bare prefix or suffix, such as `-dlt`. Such a name contains no main topic, so it
-            // has no candidates.
+            // The pattern also matches a bare prefix or suffix, such as `-dlt`. Such a name
+            // contains no main topic, so it has no candidates.
             if parent_candidates(&name).is_some() {
                 proptest::prop_assert!(pattern.is_match(&name), "{name}");
             } else if pattern.is_match(&name) {

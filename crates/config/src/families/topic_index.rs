@@ -9,7 +9,8 @@ use regex::Regex;
 
 use crate::patterns::{MAIN, TopicPattern, WILDCARDS, compile_glob};
 
-/// The maximum number of cached globs. A glob with `{main}` between wildcards differs for every main topic.
+/// The maximum number of cached globs. A glob with `{main}` between wildcards differs for every
+/// main topic.
 const MAX_CACHED_GLOBS: usize = 64;
 
 /// A set of topic names, indexed by prefix and by suffix.
@@ -67,8 +68,9 @@ impl<'a> TopicIndex<'a> {
         }
     }
 
-    /// Returns the topics that match `glob`. Its literal prefix and suffix are compared directly and only the middle is
-    /// compiled, so a pattern such as `{main}-retry-*` is compiled once rather than once per main topic.
+    /// Returns the topics that match `glob`. Its literal prefix and suffix are compared directly
+    /// and only the middle is compiled, so a pattern such as `{main}-retry-*` is compiled once
+    /// rather than once per main topic.
     fn matching_glob(&self, glob: &str) -> Vec<&'a Arc<str>> {
         let is_literal = |c: char| !WILDCARDS.contains(&c);
         let rest = glob.trim_start_matches(is_literal);

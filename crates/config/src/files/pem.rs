@@ -1,6 +1,7 @@
 //! Reads certificates and private keys from PEM files, and identifies files in other formats.
 //!
-//! Invariant: no error contains any part of a file. The parser's errors quote their input, so they are discarded.
+//! Invariant: no error contains any part of a file. The parser's errors quote their input, so they
+//! are discarded.
 
 use std::path::Path;
 
@@ -41,7 +42,8 @@ fn parse<T>(
     parser: impl Fn(&[u8]) -> Result<T, Error>,
 ) -> Result<T, String> {
     let bytes = files::read(path)?;
-    // Comments around the sections may be in any encoding. Concatenated files have a byte order mark each.
+    // Comments around the sections may be in any encoding. Concatenated files have a byte order
+    // mark each.
     let text = files::decode_text(&bytes).text.replace('\u{feff}', "");
     parser(text.as_bytes()).map_err(|error| {
         let problem = other_format(&bytes, content)
@@ -60,7 +62,8 @@ fn parse<T>(
 
 /// Recognises binary formats by their first bytes.
 fn other_format(bytes: &[u8], content: Content) -> Option<&'static str> {
-    // The content of the outer ASN.1 SEQUENCE: a length of one or two bytes, or BER's indefinite length.
+    // The content of the outer ASN.1 SEQUENCE: a length of one or two bytes, or BER's indefinite
+    // length.
     let sequence = match bytes {
         [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
             return Some(

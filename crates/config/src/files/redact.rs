@@ -1,4 +1,5 @@
-//! Decides which parts of a configuration a message may quote, given that users put secrets in the wrong place.
+//! Decides which parts of a configuration a message may quote, given that users put secrets in the
+//! wrong place.
 
 use std::path::{Component, Path};
 
@@ -30,7 +31,8 @@ pub fn quoted_path(path: &Path) -> String {
     }
 }
 
-/// Returns whether a path that cannot be opened may be a secret that was written in place of its file's name.
+/// Returns whether a path that cannot be opened may be a secret that was written in place of its
+/// file's name.
 pub(crate) fn may_be_secret(path: &Path) -> bool {
     let text = path.to_string_lossy();
     if text.contains(char::is_control) {
@@ -53,14 +55,15 @@ pub(crate) fn is_secret_key(path: &str) -> bool {
     path.split(['.', '[']).any(|key| SECRET_KEYS.contains(&key))
 }
 
-/// Returns whether an unknown key next to a secret may be a piece of that secret. YAML parses `{password: ab,cd}` and
-/// `{password:abcd}` into such keys, which have no value.
+/// Returns whether an unknown key next to a secret may be a piece of that secret. YAML parses
+/// `{password: ab,cd}` and `{password:abcd}` into such keys, which have no value.
 pub(crate) fn may_be_part_of_secret(key: &str, has_value: bool) -> bool {
     let is_word = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     !(has_value && key.chars().all(is_word))
 }
 
-/// Returns whether `name` looks like an environment variable, so that it is unlikely to be part of a secret.
+/// Returns whether `name` looks like an environment variable, so that it is unlikely to be part of
+/// a secret.
 pub(crate) fn is_variable_name(name: &str) -> bool {
     let is_legal = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
     name.chars().all(is_legal)

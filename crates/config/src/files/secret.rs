@@ -13,7 +13,8 @@ use crate::files::redact::quoted_path;
 /// The text that replaces a secret that is not read. It is long enough for a signing key.
 pub(crate) const UNREAD_SECRET: &str = "placeholder-for-a-secret-that-was-not-read";
 
-/// A password or token. It implements neither `Display` nor `Serialize`, and its `Debug` output is redacted.
+/// A password or token. It implements neither `Display` nor `Serialize`, and its `Debug` output is
+/// redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
@@ -28,7 +29,8 @@ impl Secret {
         &self.0
     }
 
-    /// Compares with what a peer presented. Digests are compared, so the time taken reveals nothing about the secret.
+    /// Compares with what a peer presented. Digests are compared, so the time taken reveals nothing
+    /// about the secret.
     pub fn matches(&self, presented: &[u8]) -> bool {
         Sha256::digest(self.0.as_bytes()) == Sha256::digest(presented)
     }
@@ -55,7 +57,8 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Removes what an editor or a Kubernetes Secret adds to a secret: a byte order mark and trailing line ends.
+/// Removes what an editor or a Kubernetes Secret adds to a secret: a byte order mark and trailing
+/// line ends.
 pub fn trim_secret(text: &str) -> &str {
     text.trim_start_matches('\u{feff}')
         .trim_end_matches(['\r', '\n'])

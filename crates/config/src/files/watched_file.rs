@@ -1,4 +1,5 @@
-//! Remembers the secret files that a configuration was loaded from, so that a running process notices their rotation.
+//! Remembers the secret files that a configuration was loaded from, so that a running process
+//! notices their rotation.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

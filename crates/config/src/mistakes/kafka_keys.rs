@@ -10,7 +10,8 @@ const EQUIVALENTS: [(&str, &str); 6] = [
     ("bootstrap_servers", "cluster.bootstrap_servers"),
 ];
 
-/// Returns the key to suggest for a Kafka setting that was written in a section with these `fields`.
+/// Returns the key to suggest for a Kafka setting that was written in a section with these
+/// `fields`.
 pub(crate) fn equivalent(key: &str, fields: &[&str]) -> Option<&'static str> {
     let name = key.to_lowercase().replace(['.', '-'], "_");
     // The section has a key of its own for this setting, as `topic_config` and a family do.

@@ -7,7 +7,8 @@ use crate::mistakes::kafka_keys::equivalent;
 /// The suffix of the keys that hold sizes.
 const UNIT: &str = "_bytes";
 
-/// Returns the entry of `known` that is closest to `word`, provided that at most a third of the letters differ.
+/// Returns the entry of `known` that is closest to `word`, provided that at most a third of the
+/// letters differ.
 pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     const MAX_WORD_BYTES: usize = 64;
     if word.len() > MAX_WORD_BYTES {

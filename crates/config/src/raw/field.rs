@@ -47,7 +47,8 @@ impl<T: Default> Field<T> {
 }
 
 impl<T> Field<Text<T>> {
-    /// Returns the value, or `default` if it is absent or invalid. An invalid value fails the load anyway.
+    /// Returns the value, or `default` if it is absent or invalid. An invalid value fails the load
+    /// anyway.
     pub(crate) fn or(self, default: T) -> T {
         self.value().unwrap_or(default)
     }

@@ -1,4 +1,5 @@
-//! Lists every configuration key by walking the serde types in [`super`], so that the list cannot get out of date.
+//! Lists every configuration key by walking the serde types in [`super`], so that the list cannot
+//! get out of date.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -10,8 +11,8 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use super::RawConfig;
 use crate::mistakes::child_path;
 
-/// Returns the dotted path of every key and section, in declaration order. List entries are written `[]`, as in
-/// `rules[].name`.
+/// Returns the dotted path of every key and section, in declaration order. List entries are written
+/// `[]`, as in `rules[].name`.
 pub fn known_keys() -> Vec<String> {
     key_table().into_iter().map(|key| key.path).collect()
 }
@@ -52,8 +53,8 @@ pub fn key_table() -> Vec<KnownKey> {
     keys.into_inner()
 }
 
-/// A deserializer for an imaginary document in which every key is set and every list has one entry. It records each key
-/// that serde asks for.
+/// A deserializer for an imaginary document in which every key is set and every list has one entry.
+/// It records each key that serde asks for.
 struct KeyWalker<'a> {
     path: String,
     keys: &'a RefCell<Vec<KnownKey>>,

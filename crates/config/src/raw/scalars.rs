@@ -1,7 +1,8 @@
-//! Parses single values: sizes, durations, addresses, keywords and names. Each type describes the values that it allows
-//! and parses them from text.
+//! Parses single values: sizes, durations, addresses, keywords and names. Each type describes the
+//! values that it allows and parses them from text.
 //!
-//! Invariant: a value that [`Scalar::read`] accepts needs no further validation, except against other keys.
+//! Invariant: a value that [`Scalar::read`] accepts needs no further validation, except against
+//! other keys.
 
 mod addresses;
 mod amounts;
@@ -32,7 +33,8 @@ pub(crate) trait Scalar: Sized {
     /// Describes the allowed values, in words that can follow "is not".
     fn allowed() -> String;
 
-    /// Parses the value. The error gives the reason, or is empty if [`Scalar::allowed`] is explanation enough.
+    /// Parses the value. The error gives the reason, or is empty if [`Scalar::allowed`] is
+    /// explanation enough.
     fn read(text: &str) -> Result<Self, String>;
 }
 
@@ -286,7 +288,8 @@ impl<const MAX: usize> Scalar for OneLine<MAX> {
     }
 }
 
-/// The name of a rule. It is a single word because it appears in metric labels and in the `rule=` field of a refusal.
+/// The name of a rule. It is a single word because it appears in metric labels and in the `rule=`
+/// field of a refusal.
 #[derive(Debug, Clone)]
 pub(crate) struct RuleName(pub(crate) String);
 

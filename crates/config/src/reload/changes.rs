@@ -1,4 +1,5 @@
-//! Describes the difference between two configurations, for the log of a reload and for `check --against`.
+//! Describes the difference between two configurations, for the log of a reload and for
+//! `check --against`.
 //!
 //! Invariant: only [`Config::to_json`] is compared, which hides secrets.
 

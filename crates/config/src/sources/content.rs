@@ -1,4 +1,5 @@
-//! Compares the contents of a configuration file, so that a reload can tell whether its writer has finished.
+//! Compares the contents of a configuration file, so that a reload can tell whether its writer has
+//! finished.
 
 use std::path::Path;
 
@@ -11,7 +12,8 @@ use crate::files;
 pub struct FileContent(pub(crate) Vec<u8>);
 
 impl FileContent {
-    /// Reads a file. Returns `None` if it is unreadable or a pipe, whose single read is needed for loading.
+    /// Reads a file. Returns `None` if it is unreadable or a pipe, whose single read is needed for
+    /// loading.
     pub fn read(path: &Path) -> Option<Self> {
         path.is_file().then(|| std::fs::read(path).ok().map(Self))?
     }

@@ -1,5 +1,5 @@
-//! Deserialises the merged layers into the `raw` types. A mistake does not stop this serde format: it is reported with
-//! its key and location, and parsing continues with the next key.
+//! Deserialises the merged layers into the `raw` types. A mistake does not stop this serde format:
+//! it is reported with its key and location, and parsing continues with the next key.
 //!
 //! Invariant: every error that this deserializer returns is already in the report.
 
@@ -30,7 +30,8 @@ pub(crate) struct ReadContext<'a> {
 pub(crate) struct ValueAt<'a> {
     pub(crate) value: Cow<'a, Value>,
     pub(crate) path: String,
-    /// The comma-separated string that this list entry was split from. Its `${VAR}` references are already replaced.
+    /// The comma-separated string that this list entry was split from. Its `${VAR}` references are
+    /// already replaced.
     pub(crate) split_from: Option<&'a str>,
     pub(crate) context: &'a ReadContext<'a>,
 }
@@ -146,7 +147,8 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
         let list = match &self.value.kind {
             ValueKind::Array(list) => list.iter().map(Cow::Borrowed).collect(),
             ValueKind::String(_) => self.split(&visitor)?,
-            // Every entry is commented out. Other lists must not be empty, or mean something else if they are.
+            // Every entry is commented out. Other lists must not be empty, or mean something else
+            // if they are.
             ValueKind::Nil if matches!(&*self.path, "rules" | "ignore" | "families.members") => {
                 Vec::new()
             }
@@ -220,7 +222,8 @@ impl<'a, 'de> Deserializer<'de> for ValueAt<'a> {
 }
 
 impl ValueAt<'_> {
-    /// Returns the entries of a section with these keys, and reports any others. It is not generic, so it is compiled only once.
+    /// Returns the entries of a section with these keys, and reports any others. It is not generic,
+    /// so it is compiled only once.
     fn section(&self, fields: &'static [&'static str]) -> Result<SectionAccess<'_>, Reported> {
         let mut keys: Vec<(&String, &Value)> = match &self.value.kind {
             ValueKind::Table(section) => section.iter().collect(),
@@ -234,7 +237,8 @@ impl ValueAt<'_> {
             }
         };
         keys.sort_by_key(|(key, _)| *key);
-        // Users also write the secret itself where only its file is accepted, as in `token` for `token_file`.
+        // Users also write the secret itself where only its file is accepted, as in `token` for
+        // `token_file`.
         let has_secret = fields
             .iter()
             .any(|field| is_secret_key(field.trim_end_matches("_file")));

@@ -1,4 +1,5 @@
-//! Resolves references in the configuration file: environment variables (`${VAR}`) and secret files (`*_file`).
+//! Resolves references in the configuration file: environment variables (`${VAR}`) and secret files
+//! (`*_file`).
 //!
 //! Invariant: a substituted value is not expanded again and never appears in an error.
 
@@ -14,7 +15,8 @@ pub(crate) fn interpolate(raw: &str, env: &Env) -> Result<String, String> {
     replace(raw, env, false, None)
 }
 
-/// Replaces variables in a secret. A literal `${…}` may be part of the secret, so the error does not quote it.
+/// Replaces variables in a secret. A literal `${…}` may be part of the secret, so the error does
+/// not quote it.
 pub(crate) fn interpolate_secret(
     raw: &str,
     env: &Env,

@@ -1,5 +1,5 @@
-//! Merges the configuration layers. The environment (`SIZEGATE__LISTENER__BIND=…`) overrides the file, and the command
-//! line overrides both.
+//! Merges the configuration layers. The environment (`SIZEGATE__LISTENER__BIND=…`) overrides the
+//! file, and the command line overrides both.
 //!
 //! Invariant: every value in the merged tree records where it was written.
 
@@ -25,8 +25,8 @@ pub struct Overrides {
     pub bootstrap_servers: Option<String>,
 }
 
-/// The prefix of every variable that sets a key. It ends in two underscores because Kubernetes sets `SIZEGATE_PORT` and
-/// similar variables for a service named `sizegate`.
+/// The prefix of every variable that sets a key. It ends in two underscores because Kubernetes sets
+/// `SIZEGATE_PORT` and similar variables for a service named `sizegate`.
 pub const ENV_PREFIX: &str = "SIZEGATE__";
 
 /// Returns this process's environment. Bytes that are not UTF-8 become `U+FFFD`.
@@ -108,8 +108,8 @@ fn read_file(path: &Path, content: Option<&FileContent>, report: &mut Report) ->
     yaml::read(&name, &text, report)
 }
 
-/// Reports and removes top-level keys such as `listener.bind` or `rules[7]`, which the `config` crate would treat as
-/// paths. A valid key is a single word.
+/// Reports and removes top-level keys such as `listener.bind` or `rules[7]`, which the `config`
+/// crate would treat as paths. A valid key is a single word.
 fn reject_path_keys(root: &mut Value, report: &mut Report) {
     let ValueKind::Table(section) = &mut root.kind else {
         return;
@@ -193,8 +193,9 @@ impl Source for FlagLayer {
     }
 }
 
-/// Collects the variables that set a key. Empty ones are ignored, because that is how Compose and Helm leave a value
-/// unset. Two variables may not set the same key, or a key and a part of it, because they have no order.
+/// Collects the variables that set a key. Empty ones are ignored, because that is how Compose and
+/// Helm leave a value unset. Two variables may not set the same key, or a key and a part of it,
+/// because they have no order.
 fn env_values(env: &Env, file: &Value, report: &mut Report) -> Map<String, Value> {
     let mut variables = Vec::new();
     for (name, value) in env.range(ENV_PREFIX.to_owned()..) {

@@ -1,4 +1,5 @@
-//! Reports `SIZEGATE_` environment variables that have no effect. The usual cause is one underscore instead of two.
+//! Reports `SIZEGATE_` environment variables that have no effect. The usual cause is one underscore
+//! instead of two.
 
 use crate::mistakes::suggestions::nearest;
 use crate::raw::known_keys;
@@ -7,7 +8,8 @@ use crate::sources::layers::{ENV_PREFIX, Env};
 /// The prefix of all of sizegate's variables.
 const PREFIX: &str = "SIZEGATE_";
 
-/// Variables that are valid but set no key: the file, the log level, and those of the build and the tests.
+/// Variables that are valid but set no key: the file, the log level, and those of the build and the
+/// tests.
 const NON_KEY_VARIABLES: [&str; 6] = [
     "SIZEGATE_CONFIG",
     "SIZEGATE_BIN",
@@ -52,7 +54,8 @@ fn suggestion(name: &str, keys: &[String]) -> Option<String> {
     Some(format!("{ENV_PREFIX}{path}"))
 }
 
-/// Keeps only letters and digits, in lower case, because misplaced underscores are the most common mistake.
+/// Keeps only letters and digits, in lower case, because misplaced underscores are the most common
+/// mistake.
 fn normalised(name: &str) -> String {
     name.chars()
         .filter(char::is_ascii_alphanumeric)
@@ -60,7 +63,8 @@ fn normalised(name: &str) -> String {
         .collect()
 }
 
-/// Returns whether Kubernetes (or a Docker link) sets this variable for a service whose name starts with `sizegate`.
+/// Returns whether Kubernetes (or a Docker link) sets this variable for a service whose name starts
+/// with `sizegate`.
 fn is_set_by_kubernetes(name: &str, value: &str) -> bool {
     let is_link = ["tcp://", "udp://", "sctp://"]
         .iter()

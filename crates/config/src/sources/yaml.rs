@@ -1,7 +1,8 @@
 //! Parses YAML into a tree of values that record their line.
 //!
-//! Invariant: every scalar is kept as the text that was written (`007`, `no`, `1.0`), so its key decides its type, not
-//! YAML's type inference. Duplicate keys are mistakes. Nesting depth and alias expansion are bounded.
+//! Invariant: every scalar is kept as the text that was written (`007`, `no`, `1.0`), so its key
+//! decides its type, not YAML's type inference. Duplicate keys are mistakes. Nesting depth and
+//! alias expansion are bounded.
 
 mod anchors;
 
@@ -18,7 +19,8 @@ const MAX_DEPTH: usize = 32;
 
 const MERGE_KEY: &str = "<<";
 
-/// Parses one document and reports syntax errors and duplicate keys. Returns `None` if no tree could be built.
+/// Parses one document and reports syntax errors and duplicate keys. Returns `None` if no tree
+/// could be built.
 pub(crate) fn read(file: &str, text: &str, report: &mut Report) -> Option<Value> {
     let mut lines = text.lines().zip(1_usize..);
     if let Some((problem, line)) =
@@ -59,7 +61,8 @@ fn paste_artifact(line: &str) -> Option<&'static str> {
         .then_some("has a no-break space (U+00A0), which YAML does not treat as a space: replace it with a plain space")
 }
 
-/// Finds an unquoted `${NAME}` at the start of a list in brackets, where YAML reads its `{` as the start of a mapping.
+/// Finds an unquoted `${NAME}` at the start of a list in brackets, where YAML reads its `{` as the
+/// start of a mapping.
 fn unquoted_variable(text: &str, line: usize) -> Option<&str> {
     let line = text.lines().nth(line.checked_sub(1)?)?;
     let (_, variable) = line.split_once('[')?;
@@ -73,7 +76,8 @@ fn unquoted_variable(text: &str, line: usize) -> Option<&str> {
     }
 }
 
-/// Finds an unquoted topic pattern that starts with `*` or `{main}`, which YAML reads as an alias or a mapping.
+/// Finds an unquoted topic pattern that starts with `*` or `{main}`, which YAML reads as an alias
+/// or a mapping.
 fn unquoted_pattern(text: &str, line: usize) -> Option<&str> {
     let line = text.lines().nth(line.checked_sub(1)?)?;
     let is_about_topics = ["topics", "main", "retry", "dead_letter", "- "]
@@ -294,8 +298,9 @@ fn scalar(text: &str, style: ScalarStyle) -> ValueKind {
     }
 }
 
-/// Replaces a section's merge key, written on `line`, by the keys of the sections that it names. The section's own keys
-/// take precedence, then those of earlier sections (<https://yaml.org/type/merge.html>).
+/// Replaces a section's merge key, written on `line`, by the keys of the sections that it names.
+/// The section's own keys take precedence, then those of earlier sections
+/// (<https://yaml.org/type/merge.html>).
 fn merge(mut section: Map<String, Value>, line: usize) -> Result<Map<String, Value>, YamlError> {
     let sources = match section.remove(MERGE_KEY) {
         None => Vec::new(),

@@ -2,7 +2,8 @@
 
 use crate::patterns::NamePattern;
 
-/// The clients that a rule applies to. An empty list matches every client; every other list must contain a match.
+/// The clients that a rule applies to. An empty list matches every client; every other list must
+/// contain a match.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Clients {
     /// Patterns for `client.id`.

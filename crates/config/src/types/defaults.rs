@@ -1,7 +1,8 @@
 //! Default values of configuration keys.
 //!
-//! Invariant: every constant default is defined here and nowhere else. Defaults that are derived or are lists are set
-//! in `validate`: node ports start one above the port of `listener.bind`, and node ids default to 0 to 9.
+//! Invariant: every constant default is defined here and nowhere else. Defaults that are derived or
+//! are lists are set in `validate`: node ports start one above the port of `listener.bind`, and
+//! node ids default to 0 to 9.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;

@@ -37,7 +37,8 @@ impl<T> ConfiguredLimit<T> {
 pub struct Limits {
     /// Gate `batch`. Always set in the `limits` section, where it defaults to `inherit`.
     pub batch_bytes: Option<BatchLimit>,
-    /// Gate `uncompressed`. In the `limits` section, this and the following fields are never [`ConfiguredLimit::None`].
+    /// Gate `uncompressed`. In the `limits` section, this and the following fields are never
+    /// [`ConfiguredLimit::None`].
     pub uncompressed_bytes: Option<ConfiguredLimit>,
     /// Gate `record`.
     pub record_bytes: Option<ConfiguredLimit>,
@@ -89,7 +90,8 @@ impl Limits {
         limits
     }
 
-    /// Iterates over the limits other than `batch` that are set, in gate order. The ratio is rounded down.
+    /// Iterates over the limits other than `batch` that are set, in gate order. The ratio is
+    /// rounded down.
     pub fn inside(&self) -> impl Iterator<Item = (Gate, ConfiguredLimit)> {
         let ratio = self.ratio.map(|limit| match limit {
             ConfiguredLimit::At(ratio) => (Gate::Ratio, ConfiguredLimit::At(ratio as u64)),

@@ -12,13 +12,14 @@ use crate::types::{Config, defaults};
 
 const MIB: u64 = 1024 * 1024;
 
-/// The memory that the process needs besides its pools is a fixed part plus a share of the limit, in fortieths. The values
-/// leave a budget of 12 MiB in 64 MiB, and the default budget in the 1,280 MiB that a claim check has by default.
+/// The memory that the process needs besides its pools is a fixed part plus a share of the limit,
+/// in fortieths. The values leave a budget of 12 MiB in 64 MiB, and the default budget in the
+/// 1,280 MiB that a claim check has by default.
 const OVERHEAD: (u64, u64) = (40 * MIB, 7);
 const CLAIM_CHECK_OVERHEAD: (u64, u64) = (64 * MIB, 6);
 
-/// The part of the overhead for the program, its connections, its metrics and the store's client. It also covers
-/// the minimum sizes of the pools for ordinary requests and for decoders.
+/// The part of the overhead for the program, its connections, its metrics and the store's client.
+/// It also covers the minimum sizes of the pools for ordinary requests and for decoders.
 const PROGRAM_BYTES: u64 = 32 * MIB;
 const CLAIM_CHECK_PROGRAM_BYTES: u64 = 40 * MIB;
 
@@ -30,29 +31,35 @@ const MIN_BUDGET_BYTES: u64 = 8 * MIB;
 
 /// Below this limit, a few dozen of the kernel's buffers can fill it.
 const LOW_LIMIT_BYTES: u64 = 256 * MIB;
-/// The default bound, which is the most that Linux grants by default (`net.core.rmem_max`). With 128 KiB, a connection with a
-/// round trip of 2 ms stays below 40 MB/s on Linux 6.1.
+/// The default bound, which is the most that Linux grants by default (`net.core.rmem_max`). With
+/// 128 KiB, a connection with a round trip of 2 ms stays below 40 MB/s on Linux 6.1.
 const SOCKET_BUFFER_BYTES: u64 = 208 * 1024;
-/// The lowest bound. With 128 KiB, a full budget, 50 backlogged consumers and as many waiting producers exceed 64 MiB.
+/// The lowest bound. With 128 KiB, a full budget, 50 backlogged consumers and as many waiting
+/// producers exceed 64 MiB.
 const SMALL_SOCKET_BUFFER_BYTES: u64 = 88 * 1024;
-/// Up to this limit, the bound grows with the memory that the program leaves, so a higher limit never holds fewer connections.
+/// Up to this limit, the bound grows with the memory that the program leaves, so a higher limit
+/// never holds fewer connections.
 const SIDECAR_BYTES: u64 = 128 * MIB;
-/// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes in transit between the two.
+/// The memory of a backlogged connection besides its receive buffer: its send buffer, and the bytes
+/// in transit between the two.
 const BACKLOGGED_EXTRA_BYTES: u64 = 224 * 1024;
 
-/// The maximum size of the receive buffer of a connection with a wide slot. It is the default maximum of `net.ipv4.tcp_rmem`
-/// on Linux 6.1, and carries a default consumer's Fetch response for four partitions in one round trip.
+/// The maximum size of the receive buffer of a connection with a wide slot. It is the default
+/// maximum of `net.ipv4.tcp_rmem` on Linux 6.1, and carries a default consumer's Fetch response for
+/// four partitions in one round trip.
 pub const WIDE_SOCKET_BYTES: u64 = 6 * MIB;
-/// The amount of the memory limit that provides one wide slot, so that the slots take about a tenth of the limit.
+/// The amount of the memory limit that provides one wide slot, so that the slots take about a tenth
+/// of the limit.
 const LIMIT_PER_SLOT_BYTES: u64 = 64 * MIB;
 /// The number of wide slots of a sidecar, whose consumer typically reads from three brokers.
 const MIN_WIDE_SLOTS: u64 = 3;
 
-/// The usual memory of a backlogged connection whose buffers the kernel sizes, as measured on Linux 6.1. On Linux 7.3, the
-/// receive buffer can grow to 32 MiB.
+/// The usual memory of a backlogged connection whose buffers the kernel sizes, as measured on Linux
+/// 6.1. On Linux 7.3, the receive buffer can grow to 32 MiB.
 const BACKLOGGED_SYSTEM_BYTES: u64 = 5 * MIB;
 
-/// The container's limit when the process started. The pools are not resized, so this is the one in effect.
+/// The container's limit when the process started. The pools are not resized, so this is the one in
+/// effect.
 static CONTAINER_BYTES: LazyLock<Option<u64>> = LazyLock::new(cgroup::limit_bytes);
 
 /// Describes how many wide slots a memory limit provides, for messages that advise raising it.
@@ -101,7 +108,8 @@ pub struct MemoryPlan {
     pub pools: MemoryPools,
     /// The size of each socket's receive buffer. `None` leaves it to the kernel.
     pub socket_buffer_bytes: Option<u64>,
-    /// The number of connections to brokers that may have a wide buffer. `None` unless `auto` has bounded the buffers.
+    /// The number of connections to brokers that may have a wide buffer. `None` unless `auto` has
+    /// bounded the buffers.
     pub wide_slots: Option<u64>,
     /// The amount by which the limit is too low for the budget.
     missing_bytes: u64,
@@ -181,8 +189,9 @@ impl MemoryPlan {
         plan.working_bytes = Some(overhead_bytes.saturating_sub(program_bytes));
         plan.unused_bytes = limit_bytes.saturating_sub(needed_bytes);
         plan.missing_bytes = needed_bytes.saturating_sub(limit_bytes);
-        // Of the working memory, two eighths go to the pools and three to the decoder threads, which leave one to the idle
-        // buffers of a claim check. The workers' decoders, their read buffers and admin responses get an eighth each.
+        // Of the working memory, two eighths go to the pools and three to the decoder threads,
+        // which leave one to the idle buffers of a claim check. The workers' decoders, their read
+        // buffers and admin responses get an eighth each.
         let eighth = plan.working_bytes.unwrap_or(0) / 8;
         let decoder_eighths = if config.claim_check.is_some() { 2 } else { 3 };
         plan.pools = MemoryPools::new(plan.budget_bytes, frame_bytes, eighth.saturating_mul(2))
@@ -194,8 +203,8 @@ impl MemoryPlan {
         plan
     }
 
-    /// Returns the number of consumer connections whose sockets fit into the limit, if there is one. It is only an estimate
-    /// if the kernel sizes the buffers.
+    /// Returns the number of consumer connections whose sockets fit into the limit, if there is
+    /// one. It is only an estimate if the kernel sizes the buffers.
     pub fn max_consumers(&self) -> Option<u64> {
         self.max_consumers_with(0)
     }
@@ -267,7 +276,8 @@ impl MemoryPlan {
         ))
     }
 
-    /// Returns a warning if the container's limit is no longer the one that the pools were sized for.
+    /// Returns a warning if the container's limit is no longer the one that the pools were sized
+    /// for.
     pub fn resize_warning(&self) -> Option<String> {
         self.warning_for(self.is_container_limit.then(cgroup::limit_bytes)?)
     }

@@ -59,10 +59,12 @@ pub struct ClientTls {
     pub verify_name: Option<String>,
 }
 
-/// The keys of `cluster.admin` that set the control plane's connections apart from those of clients.
+/// The keys of `cluster.admin` that set the control plane's connections apart from those of
+/// clients.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AdminListener {
-    /// The bootstrap addresses. If there are none, the control plane uses the same listener as clients.
+    /// The bootstrap addresses. If there are none, the control plane uses the same listener as
+    /// clients.
     pub servers: Vec<HostPort>,
     /// `cluster.admin.tls`
     pub tls: TlsOverrides,
@@ -89,7 +91,8 @@ impl TlsOverrides {
         }
     }
 
-    /// Returns the certificate for the control plane and for commands, which is never presented for clients.
+    /// Returns the certificate for the control plane and for commands, which is never presented for
+    /// clients.
     pub fn identity(&self) -> Option<&Identity> {
         self.own()?.identity.as_ref()
     }
@@ -179,11 +182,11 @@ pub enum Advertise {
         first: u16,
         /// The node ids. The one at index `n` gets port `first + n`.
         node_ids: Vec<i32>,
-        /// Whether a broker's port is derived from its id (`node_ports.count`). The `node_ids` are then `0..count`, and a
-        /// broker gets the port of its id modulo `count`.
+        /// Whether a broker's port is derived from its id (`node_ports.count`). The `node_ids` are
+        /// then `0..count`, and a broker gets the port of its id modulo `count`.
         is_derived: bool,
-        /// The port that clients receive instead of `first`, if it differs. The others follow in order, and the last is at
-        /// most 65535.
+        /// The port that clients receive instead of `first`, if it differs. The others follow in
+        /// order, and the last is at most 65535.
         advertised_first: Option<u16>,
     },
     /// One port for all brokers. The server name in the TLS ClientHello selects the broker.

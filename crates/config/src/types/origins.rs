@@ -1,4 +1,5 @@
-//! Describes copies of tickets: the origins that this cluster trusts, and the clusters that mirror it.
+//! Describes copies of tickets: the origins that this cluster trusts, and the clusters that mirror
+//! it.
 
 use std::path::PathBuf;
 
@@ -9,7 +10,8 @@ use crate::patterns::TopicPattern;
 /// The placeholder for the original topic's name in `copied_to`.
 pub(crate) const TOPIC: &str = "{topic}";
 
-/// An entry of `claim_check.trusted_origins`: topics whose tickets are valid in their copies in this cluster.
+/// An entry of `claim_check.trusted_origins`: topics whose tickets are valid in their copies in
+/// this cluster.
 #[derive(Debug, Clone)]
 pub struct TrustedOrigin {
     cluster_id: Option<String>,
@@ -56,7 +58,8 @@ impl TrustedOrigin {
         &self.copied_to
     }
 
-    /// Returns the local topic that holds the copy of `origin_topic`, or `None` if this entry does not cover it.
+    /// Returns the local topic that holds the copy of `origin_topic`, or `None` if this entry does
+    /// not cover it.
     pub fn local_topic(&self, origin_topic: &str) -> Option<String> {
         self.covers(origin_topic)
             .then(|| self.copied_to.replace(TOPIC, origin_topic))
@@ -73,8 +76,8 @@ impl TrustedOrigin {
         }
     }
 
-    /// Returns whether a ticket that was issued for `origin_topic` in `origin_cluster` is valid in `local_topic` of the
-    /// cluster `own_cluster`.
+    /// Returns whether a ticket that was issued for `origin_topic` in `origin_cluster` is valid in
+    /// `local_topic` of the cluster `own_cluster`.
     pub fn allows(
         &self,
         own_cluster: &str,
@@ -100,7 +103,8 @@ impl TrustedOrigin {
 pub struct Mirror {
     /// The cluster's id.
     pub cluster_id: String,
-    /// The configuration of sizegate for that cluster. Only commands read it, so it need not exist on the replicas.
+    /// The configuration of sizegate for that cluster. Only commands read it, so it need not exist
+    /// on the replicas.
     pub config_file: Option<PathBuf>,
 }
 

@@ -1,4 +1,5 @@
-//! Recognises the proxy's own addresses, both bound and advertised, so that it does not connect to itself.
+//! Recognises the proxy's own addresses, both bound and advertised, so that it does not connect to
+//! itself.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -20,7 +21,8 @@ impl OwnAddresses {
         }
     }
 
-    /// Returns the configuration key that makes `to` one of the proxy's own addresses, if any. Does no DNS lookup.
+    /// Returns the configuration key that makes `to` one of the proxy's own addresses, if any. Does
+    /// no DNS lookup.
     pub fn key_of(&self, to: &HostPort) -> Option<&'static str> {
         if let Ok(ip) = to.host.parse() {
             return self.key_of_socket(SocketAddr::new(ip, to.port));
@@ -102,8 +104,8 @@ impl OwnAddresses {
     }
 }
 
-/// Returns whether `ip` belongs to this machine. A UDP socket that is connected to a local address gets that address as
-/// its source. No packet is sent.
+/// Returns whether `ip` belongs to this machine. A UDP socket that is connected to a local address
+/// gets that address as its source. No packet is sent.
 fn is_local(ip: IpAddr) -> bool {
     if ip.is_loopback() || ip.is_unspecified() {
         return true;

@@ -1,5 +1,5 @@
-//! A rule's `topic_config` (gate `config`), which restricts the configs that a topic may be given, and `codecs` (gate `codec`),
-//! which restricts the compression of its batches.
+//! A rule's `topic_config` (gate `config`), which restricts the configs that a topic may be given,
+//! and `codecs` (gate `codec`), which restricts the compression of its batches.
 
 use sizegate_protocol::vocabulary::{Codec, labelled};
 
@@ -21,8 +21,8 @@ labelled! {
     }
 }
 
-/// Gate `config`: the values that CreateTopics, AlterConfigs and IncrementalAlterConfigs may set for a rule's topics.
-/// Configs that are left out are not checked.
+/// Gate `config`: the values that CreateTopics, AlterConfigs and IncrementalAlterConfigs may set
+/// for a rule's topics. Configs that are left out are not checked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicConfig {
     /// The bounds of `max.message.bytes`.
@@ -31,8 +31,8 @@ pub struct TopicConfig {
     pub segment_bytes: Option<Bounds>,
     /// The allowed values of `compression.type`. An empty list allows all.
     pub compression_type: Vec<Compression>,
-    /// Whether the same restrictions apply to the brokers' `message.max.bytes`, `log.segment.bytes` and
-    /// `compression.type`, which topics inherit.
+    /// Whether the same restrictions apply to the brokers' `message.max.bytes`, `log.segment.bytes`
+    /// and `compression.type`, which topics inherit.
     pub brokers: bool,
 }
 

@@ -77,7 +77,8 @@ labelled! {
 pub struct Bearer {
     /// The source of tokens.
     pub source: TokenSource,
-    /// The SASL extensions (KIP-342), sorted by name. Names are ASCII letters, and values are printable ASCII.
+    /// The SASL extensions (KIP-342), sorted by name. Names are ASCII letters, and values are
+    /// printable ASCII.
     pub extensions: Vec<(String, String)>,
 }
 
@@ -86,7 +87,8 @@ pub struct Bearer {
 pub enum TokenSource {
     /// An OAuth server's token endpoint.
     ClientCredentials(ClientCredentials),
-    /// A file that another program keeps current. It is read for each login, so it need not exist at startup.
+    /// A file that another program keeps current. It is read for each login, so it need not exist
+    /// at startup.
     File(PathBuf),
     /// A URL that is signed with AWS credentials, as Amazon MSK's IAM access control requires.
     MskIam {
@@ -106,7 +108,8 @@ pub struct ClientCredentials {
     pub client_secret: Secret,
     /// The scope to request.
     pub scope: Option<String>,
-    /// Whether the id and the secret are form-encoded in the `Authorization` header, as RFC 6749 specifies.
+    /// Whether the id and the secret are form-encoded in the `Authorization` header, as RFC 6749
+    /// specifies.
     pub urlencode: bool,
     /// The CAs to trust for the endpoint; `None` means those of the platform.
     pub ca_file: Option<PathBuf>,

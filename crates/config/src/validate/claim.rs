@@ -1,4 +1,5 @@
-//! Validates the `claim_check` section and a rule's `offload`, applies their defaults and reads their secrets.
+//! Validates the `claim_check` section and a rule's `offload`, applies their defaults and reads
+//! their secrets.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,8 @@ const KEYS: &str = "claim_check.keys";
 /// The advice for a signing key that is missing or too short.
 const GENERATE_SECRET: &str = "generate a secret with `openssl rand -base64 32`";
 
-/// Validates `claim_check`. Returns `None` if a required key is missing or invalid; the mistake is then in `report`.
+/// Validates `claim_check`. Returns `None` if a required key is missing or invalid; the mistake is
+/// then in `report`.
 pub(super) fn section(
     raw: RawClaimCheck,
     store_option_name: StoreOptionName,
@@ -202,8 +204,8 @@ fn secret(
     }
 }
 
-/// Validates the store options in `section`. A key that ends in `_file` and is unknown to the store names a file that
-/// holds the value.
+/// Validates the store options in `section`. A key that ends in `_file` and is unknown to the store
+/// names a file that holds the value.
 fn store_options(
     raw: RawOptions,
     section: &str,

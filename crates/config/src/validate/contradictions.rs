@@ -37,7 +37,8 @@ pub(crate) fn find(config: &Config, report: &mut Report) {
 }
 
 impl Config {
-    /// Returns each rule without `topic_config` that takes topics from a later rule with one, together with that rule.
+    /// Returns each rule without `topic_config` that takes topics from a later rule with one,
+    /// together with that rule.
     pub(crate) fn rules_hiding_topic_config(&self) -> Vec<(&Rule, &Rule)> {
         let rules = || self.rules.iter().enumerate();
         let governing = RuleIndex::new(
@@ -56,7 +57,8 @@ impl Config {
             .collect()
     }
 
-    /// Returns the names of the rules that could never match if a rule for all clients and for `topics` came before them.
+    /// Returns the names of the rules that could never match if a rule for all clients and for
+    /// `topics` came before them.
     pub fn rules_shadowed_by(&self, topics: &[TopicPattern]) -> Vec<&str> {
         let first = self.rules.first().map(|rule| Rule {
             topics: topics.to_vec(),
@@ -146,7 +148,8 @@ fn ports(config: &Config, report: &mut Report) {
     }
 }
 
-/// Reports bootstrap servers that are the proxy itself: each connection would open another, without end.
+/// Reports bootstrap servers that are the proxy itself: each connection would open another, without
+/// end.
 fn own_addresses(config: &Config, report: &mut Report) {
     const SERVERS: &str = "cluster.bootstrap_servers";
     let own = OwnAddresses::new(config);
@@ -340,7 +343,8 @@ fn rules(config: &Config, report: &mut Report) {
             );
             report.contradiction(&[&format!("rules[{i}].name")], text);
         }
-        // An earlier rule shadows this one only if it applies to all clients or to the same clients.
+        // An earlier rule shadows this one only if it applies to all clients or to the same
+        // clients.
         let shadow = |pattern: &TopicPattern| {
             let same_clients = by_clients.get(&clients_key(rule));
             let among_same = same_clients.and_then(|index| index.first_covering(pattern, i));

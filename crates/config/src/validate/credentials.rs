@@ -1,5 +1,5 @@
-//! Validates the TLS sections and the admin token. The files that they name are parsed too, so a configuration that loads has
-//! usable certificates.
+//! Validates the TLS sections and the admin token. The files that they name are parsed too, so a
+//! configuration that loads has usable certificates.
 //!
 //! Invariant: every certificate has a key.
 
@@ -30,8 +30,8 @@ pub(super) fn client_tls(raw: RawClientTls, report: &mut Report) -> ClientTls {
     }
 }
 
-/// Validates `cluster.admin.tls`. `has_tls`: the section `cluster.tls` is present. `has_own_servers`: so is
-/// `cluster.admin.bootstrap_servers`.
+/// Validates `cluster.admin.tls`. `has_tls`: the section `cluster.tls` is present.
+/// `has_own_servers`: so is `cluster.admin.bootstrap_servers`.
 pub(super) fn control_plane_tls(
     raw: RawControlPlaneTls,
     has_tls: bool,

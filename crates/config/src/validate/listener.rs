@@ -74,7 +74,8 @@ fn node_ports(raw: RawNodePorts, host: String, bind: SocketAddr, report: &mut Re
     } else if matches!(&raw.node_ids, Field::Valid(ranges) if ranges.is_empty()) {
         report.add(IDS, "is an empty list: no broker would have a port");
     }
-    // Bound the number of ids before expanding the ranges. `contradictions` checks that they fit above `first`.
+    // Bound the number of ids before expanding the ranges. `contradictions` checks that they fit
+    // above `first`.
     let mut ports_left = usize::from(u16::MAX);
     for range in raw.node_ids.entries() {
         let range = range.0.0;

@@ -1,6 +1,7 @@
 //! Validates a rule's `topic_config` and `codecs`.
 //!
-//! Invariant: no range and no explicit list in a [`Config`](crate::Config) is empty, so each can be satisfied.
+//! Invariant: no range and no explicit list in a [`Config`](crate::Config) is empty, so each can be
+//! satisfied.
 
 use sizegate_protocol::vocabulary::Codec;
 

@@ -147,7 +147,8 @@ fn oauth(raw: RawOAuth, report: &mut Report) -> Option<TokenSource> {
     }))
 }
 
-/// Refuses a token that was written in place of its file's name, which messages would quote. The file need not exist.
+/// Refuses a token that was written in place of its file's name, which messages would quote. The
+/// file need not exist.
 fn token_file(file: PathBuf, report: &mut Report) -> Option<TokenSource> {
     if may_be_secret(&file) {
         report.add(
@@ -194,7 +195,8 @@ fn extensions(raw: RawOptions, report: &mut Report) -> Vec<(String, String)> {
     extensions
 }
 
-/// Returns the secret that is written as `key` or stored in the file that `key_file` names. The file is watched.
+/// Returns the secret that is written as `key` or stored in the file that `key_file` names. The
+/// file is watched.
 fn secret(
     section: &str,
     key: &str,

@@ -1,4 +1,5 @@
-//! Validates the brokers' addresses, including the security protocol that a bootstrap server may name.
+//! Validates the brokers' addresses, including the security protocol that a bootstrap server may
+//! name.
 
 use crate::mistakes::Report;
 use crate::raw::scalars::{BootstrapServer, CommaList};
@@ -44,7 +45,8 @@ pub(super) fn bootstrap_servers(
     servers.into_iter().map(|server| server.address).collect()
 }
 
-/// Returns the addresses of the control plane's own listener, if any. `uses_tls`: the control plane connects with TLS.
+/// Returns the addresses of the control plane's own listener, if any. `uses_tls`: the control plane
+/// connects with TLS.
 pub(super) fn control_plane_servers(
     raw: List<Text<CommaList<BootstrapServer>>>,
     uses_tls: bool,

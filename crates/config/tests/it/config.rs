@@ -21,8 +21,8 @@ use tempfile::TempDir;
 
 const MINIMAL: &str = "cluster: {bootstrap_servers: [b:9092]}\n";
 
-/// Writes `text` to a file in a temporary directory and loads it. `DIR` in `text` is replaced with the directory's path.
-/// The returned errors show the directory as `DIR` and the file as `F`.
+/// Writes `text` to a file in a temporary directory and loads it. `DIR` in `text` is replaced with
+/// the directory's path. The returned errors show the directory as `DIR` and the file as `F`.
 fn load_with(
     text: &str,
     overrides: &Overrides,
@@ -71,14 +71,15 @@ fn with(text: &str) -> Config {
         .unwrap_or_else(|mistakes| panic!("{text}\n{}", mistakes.join("\n")))
 }
 
-/// Asserts that loading the complete configuration `text` fails with exactly one error, which contains `expected`.
+/// Asserts that loading the complete configuration `text` fails with exactly one error, which
+/// contains `expected`.
 fn assert_one_mistake(text: &str, expected: &str) {
     let mistakes = load(text).expect_err(text);
     assert_matches!(mistakes.as_slice(), [only] if only.contains(expected), "{text}");
 }
 
-/// Appends `text` to the minimal configuration, and asserts that loading fails with exactly the `expected` errors. In the
-/// errors, `text` starts at line 2.
+/// Appends `text` to the minimal configuration, and asserts that loading fails with exactly the
+/// `expected` errors. In the errors, `text` starts at line 2.
 fn refused(text: &str, expected: &[&str]) {
     let mistakes = load(&format!("{MINIMAL}{text}")).expect_err(text);
     assert_eq!(mistakes, expected, "\n{text}");

@@ -18,7 +18,8 @@ use tokio::net::TcpStream;
 
 /// The requested capacity of a pipe. With 64 KiB pipes, 256 KiB frames cost a third more.
 const PIPE_BYTES: usize = 1024 * 1024;
-/// The smallest capacity that is worth the system calls. A user who exceeds `pipe-user-pages-soft` gets smaller pipes.
+/// The smallest capacity that is worth the system calls. A user who exceeds `pipe-user-pages-soft`
+/// gets smaller pipes.
 const MIN_PIPE_BYTES: usize = 64 * 1024;
 /// The maximum number of idle pipes per worker thread.
 const MAX_IDLE_PIPES: usize = 8;
@@ -26,12 +27,14 @@ const MAX_IDLE_PIPES: usize = 8;
 /// The maximum number of open pipes in this process.
 static MAX_PIPES: AtomicUsize = AtomicUsize::new(usize::MAX);
 
-/// Limits the pipes that are open at once, so that they do not take the file descriptors of connections.
+/// Limits the pipes that are open at once, so that they do not take the file descriptors of
+/// connections.
 pub fn limit_pipes(max_pipes: usize) {
     MAX_PIPES.store(max_pipes, Relaxed);
 }
 
-/// Moves one byte between two pipes. If that fails, as under a seccomp profile, no pipe is lent from then on.
+/// Moves one byte between two pipes. If that fails, as under a seccomp profile, no pipe is lent
+/// from then on.
 ///
 /// # Errors
 /// The system forbids splice(2).
@@ -137,8 +140,8 @@ impl Pipe {
         });
     }
 
-    /// Moves up to `max_bytes` from a socket into this pipe, which must be empty. Returns 0 at the end of the
-    /// stream.
+    /// Moves up to `max_bytes` from a socket into this pipe, which must be empty. Returns 0 at the
+    /// end of the stream.
     pub fn poll_fill(
         &mut self,
         from: &TcpStream,
@@ -162,8 +165,8 @@ impl Pipe {
         }
     }
 
-    /// Moves as many bytes into a socket as it accepts. `has_more` tells the kernel that more data follows
-    /// immediately and may share a packet.
+    /// Moves as many bytes into a socket as it accepts. `has_more` tells the kernel that more data
+    /// follows immediately and may share a packet.
     pub fn poll_drain(
         &mut self,
         to: &TcpStream,

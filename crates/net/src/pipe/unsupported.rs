@@ -1,4 +1,5 @@
-//! The pipe interface on systems without splice(2). No pipe is ever lent, so callers copy the bytes.
+//! The pipe interface on systems without splice(2). No pipe is ever lent, so callers copy the
+//! bytes.
 
 use std::io;
 use std::task::{Context, Poll};

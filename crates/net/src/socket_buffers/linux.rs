@@ -1,4 +1,5 @@
-//! Grows a receive buffer beyond `net.core.rmem_max`, with Linux socket options that need no privileges.
+//! Grows a receive buffer beyond `net.core.rmem_max`, with Linux socket options that need no
+//! privileges.
 
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -43,31 +44,34 @@ mod options {
     );
 }
 
-/// Makes the handshake agree on the smallest window scale that allows for `max_bytes`. Returns whether it has unlocked the
-/// receive buffer, which needs Linux 5.14.
+/// Makes the handshake agree on the smallest window scale that allows for `max_bytes`. Returns
+/// whether it has unlocked the receive buffer, which needs Linux 5.14.
 ///
-/// The kernel rounds a window up to a multiple of its scale factor. With a larger scale, short writes would overfill a narrow
-/// socket that is not being read, and the sender would wait seconds to retransmit them.
+/// The kernel rounds a window up to a multiple of its scale factor. With a larger scale, short
+/// writes would overfill a narrow socket that is not being read, and the sender would wait seconds
+/// to retransmit them.
 pub(super) fn allow_widening(socket: &impl AsFd, max_bytes: usize) -> bool {
     setsockopt(socket, WindowClamp, &max_bytes).is_ok()
         && setsockopt(socket, BufferLock, &0).is_ok()
 }
 
 pub(super) fn least_round_trip(socket: &impl AsFd) -> Option<Duration> {
-    // nix panics if the kernel's structure is shorter, as it is before Linux 4.6. `SO_COOKIE` was added in 4.12, so
-    // reading it first rules out those kernels.
+    // nix panics if the kernel's structure is shorter, as it is before Linux 4.6. `SO_COOKIE` was
+    // added in 4.12, so reading it first rules out those kernels.
     SockRef::from(socket).cookie().ok()?;
     let [.., microseconds] = getsockopt(socket, TcpInfo).ok()?;
     (microseconds != u32::MAX).then(|| Duration::from_micros(microseconds.into()))
 }
 
-/// Grows the receive buffer towards `max_bytes`, and returns its maximum size. A failure may leave it unlocked.
+/// Grows the receive buffer towards `max_bytes`, and returns its maximum size. A failure may leave
+/// it unlocked.
 pub(super) fn widen(socket: &impl AsFd, max_bytes: usize) -> Option<usize> {
     let size = || SockRef::from(socket).recv_buffer_size().ok();
     let narrow_bytes = size()?;
     setsockopt(socket, BufferLock, &0).ok()?;
-    // The kernel grows the buffer to fit the low-water mark plus the packets' overhead. A first, small mark measures that
-    // overhead. The second mark aims slightly below the maximum, because the kernel rounds.
+    // The kernel grows the buffer to fit the low-water mark plus the packets' overhead. A first,
+    // small mark measures that overhead. The second mark aims slightly below the maximum, because
+    // the kernel rounds.
     let probe_bytes = max_bytes / 8;
     let target_bytes = max_bytes.saturating_sub(max_bytes / 128);
     setsockopt(socket, LowWaterMark, &probe_bytes).ok()?;
@@ -75,7 +79,8 @@ pub(super) fn widen(socket: &impl AsFd, max_bytes: usize) -> Option<usize> {
         size().and_then(|bytes| probe_bytes.checked_mul(target_bytes)?.checked_div(bytes));
     let is_grown = mark_bytes.is_some_and(|bytes| setsockopt(socket, LowWaterMark, &bytes).is_ok());
     setsockopt(socket, LowWaterMark, &1).ok()?;
-    // Locking the buffer halves the rate on Linux 6.12, so it is locked only if the kernel could exceed the maximum.
+    // Locking the buffer halves the rate on Linux 6.12, so it is locked only if the kernel could
+    // exceed the maximum.
     let ceiling_bytes = autotuning_ceiling_bytes().filter(|bytes| *bytes <= max_bytes);
     if ceiling_bytes.is_none() {
         setsockopt(socket, BufferLock, &RECEIVE_LOCKED).ok()?;
@@ -84,10 +89,11 @@ pub(super) fn widen(socket: &impl AsFd, max_bytes: usize) -> Option<usize> {
     Some(bytes.max(ceiling_bytes.unwrap_or(0)))
 }
 
-/// Returns the size up to which the kernel grows an unlocked receive buffer, which is the maximum of `net.ipv4.tcp_rmem`.
+/// Returns the size up to which the kernel grows an unlocked receive buffer, which is the maximum
+/// of `net.ipv4.tcp_rmem`.
 ///
-/// The kernel caps a low-water mark at half of this size, so setting a huge mark reveals it. Unlike reading `/proc`, that also
-/// works under systemd's `ProcSubset=pid`.
+/// The kernel caps a low-water mark at half of this size, so setting a huge mark reveals it. Unlike
+/// reading `/proc`, that also works under systemd's `ProcSubset=pid`.
 fn autotuning_ceiling_bytes() -> Option<usize> {
     let spare = Socket::new(Domain::IPV4, Type::STREAM, None).ok()?;
     setsockopt(&spare, LowWaterMark, &usize::try_from(i32::MAX).ok()?).ok()?;
@@ -114,7 +120,8 @@ mod tests {
             .connect(listener.local_addr().unwrap())
             .await
             .unwrap();
-        // The seventh byte of `tcp_info` has the peer's scale in its low bits, and the socket's own in its high bits.
+        // The seventh byte of `tcp_info` has the peer's scale in its low bits, and the socket's own
+        // in its high bits.
         let [_, word, ..] = getsockopt(&stream, TcpInfo).unwrap();
         let scale = word.to_ne_bytes()[2] >> 4;
         // 65,535 << 7 is the first that reaches 6 MiB.

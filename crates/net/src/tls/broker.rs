@@ -33,7 +33,8 @@ impl BrokerTls {
             return Ok((Arc::clone(&self.config).into(), sent));
         }
         let mut config = ClientConfig::clone(&self.config);
-        // Sessions are cached by the name that was sent, and a resumed session is not verified again.
+        // Sessions are cached by the name that was sent, and a resumed session is not verified
+        // again.
         config.resumption = Resumption::disabled();
         let verifier = FixedNameVerifier {
             inner: Arc::clone(&self.verifier),

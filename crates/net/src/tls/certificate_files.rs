@@ -7,8 +7,9 @@ use sizegate_config::{Config, quoted_path};
 
 use crate::tls::expiry::expires_at;
 
-/// Returns the earliest expiry in each configured certificate file, in seconds since the Unix epoch, with the file's
-/// configuration key. Unreadable files are skipped; they are reported when TLS is set up.
+/// Returns the earliest expiry in each configured certificate file, in seconds since the Unix
+/// epoch, with the file's configuration key. Unreadable files are skipped; they are reported when
+/// TLS is set up.
 pub fn certificate_expiries(config: &Config) -> Vec<(&'static str, u64)> {
     let expiry = |(key, file)| Some((key, expires_at(file)?));
     certificate_files(config)
@@ -45,8 +46,8 @@ fn certificate_files(config: &Config) -> Vec<(&'static str, &Path)> {
     files
 }
 
-/// Returns a warning for each of sizegate's own certificate chains that holds an expired certificate. CA files are
-/// left out: bundles often hold expired roots that nothing uses.
+/// Returns a warning for each of sizegate's own certificate chains that holds an expired
+/// certificate. CA files are left out: bundles often hold expired roots that nothing uses.
 pub fn expired_certificates(config: &Config) -> Vec<String> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -1,6 +1,8 @@
-//! Explains a TLS failure: which side is at fault, what is wrong, and which configuration key to check.
+//! Explains a TLS failure: which side is at fault, what is wrong, and which configuration key to
+//! check.
 //!
-//! Invariant: every explanation ends with rustls' own message in parentheses, so that no detail is lost.
+//! Invariant: every explanation ends with rustls' own message in parentheses, so that no detail is
+//! lost.
 
 use std::io;
 
@@ -52,7 +54,8 @@ impl TlsPeer {
     }
 }
 
-/// The words with which an error refers to a peer's certificate, and to the settings that verify it.
+/// The words with which an error refers to a peer's certificate, and to the settings that verify
+/// it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CertificateNames {
     pub subject: &'static str,
@@ -82,7 +85,8 @@ fn reason(error: &io::Error, peer: TlsPeer, certificate_key: &str) -> Option<Str
     Some(with_cause(&describe(error, peer, certificate_key), error))
 }
 
-/// Appends the library's own text to an explanation, unless that text is a dump of algorithm identifiers.
+/// Appends the library's own text to an explanation, unless that text is a dump of algorithm
+/// identifiers.
 fn with_cause(explanation: &str, error: &Error) -> String {
     match error {
         Error::InvalidCertificate(cause) if has_unsupported_signature(cause) => {
@@ -100,13 +104,15 @@ const fn has_unsupported_signature(error: &CertificateError) -> bool {
     )
 }
 
-/// Replaces the message of a TLS error with an explanation, and returns other errors unchanged. In TLS 1.3, a peer's
-/// rejection of the proxy's certificate arrives with the first read after the handshake.
+/// Replaces the message of a TLS error with an explanation, and returns other errors unchanged. In
+/// TLS 1.3, a peer's rejection of the proxy's certificate arrives with the first read after the
+/// handshake.
 pub fn explain_tls_error(error: io::Error, peer: TlsPeer) -> io::Error {
     explain_tls_error_with_key(error, peer, peer.certificate_key())
 }
 
-/// Explains an error as [`explain_tls_error`] does, on a connection whose certificate is configured by `certificate_key`.
+/// Explains an error as [`explain_tls_error`] does, on a connection whose certificate is configured
+/// by `certificate_key`.
 pub fn explain_tls_error_with_key(
     error: io::Error,
     peer: TlsPeer,
@@ -139,7 +145,8 @@ fn describe(error: &Error, peer: TlsPeer, certificate_key: &str) -> String {
     }
 }
 
-/// Explains an alert from the peer (RFC 8446, section 6.2). Java sends `certificate_unknown` for nearly everything.
+/// Explains an alert from the peer (RFC 8446, section 6.2). Java sends `certificate_unknown` for
+/// nearly everything.
 fn describe_alert(alert: AlertDescription, peer: TlsPeer, certificate_key: &str) -> String {
     let peer_name = peer.name();
     match alert {
@@ -234,7 +241,8 @@ fn describe_certificate_error(error: &CertificateError, names: CertificateNames)
     }
 }
 
-/// Explains why a certificate in one of the proxy's own files is unusable. The text follows "the certificate".
+/// Explains why a certificate in one of the proxy's own files is unusable. The text follows "the
+/// certificate".
 pub(crate) fn unusable_certificate(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error)
@@ -249,7 +257,8 @@ pub(crate) fn unusable_certificate(error: &Error) -> String {
     }
 }
 
-/// Returns whether the error wraps `cause`, an error of the verifier for which rustls has no variant.
+/// Returns whether the error wraps `cause`, an error of the verifier for which rustls has no
+/// variant.
 fn has_cause(error: &CertificateError, cause: &webpki::Error) -> bool {
     matches!(error, CertificateError::Other(other) if other.0.downcast_ref() == Some(cause))
 }

@@ -7,13 +7,15 @@ use x509_parser::certificate::X509CertificateParser;
 use x509_parser::nom::Parser as _;
 use x509_parser::time::ASN1Time;
 
-/// Returns the earliest expiry in a PEM file, in seconds since the Unix epoch. A chain is valid only until then.
+/// Returns the earliest expiry in a PEM file, in seconds since the Unix epoch. A chain is valid
+/// only until then.
 pub(crate) fn expires_at(file: &Path) -> Option<u64> {
     let certificates = read_certificates(file).ok()?;
     certificates.iter().filter_map(|der| not_after(der)).min()
 }
 
-/// Returns the expiry of a DER certificate in seconds since the Unix epoch, or `None` if it is malformed.
+/// Returns the expiry of a DER certificate in seconds since the Unix epoch, or `None` if it is
+/// malformed.
 fn not_after(der: &[u8]) -> Option<u64> {
     let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
     let (_, certificate) = parser.parse(der).ok()?;

@@ -1,8 +1,8 @@
-//! Buffers reads from the socket of a TLS stream. rustls reads 4 KiB at a time, which would take at least four system
-//! calls per record.
+//! Buffers reads from the socket of a TLS stream. rustls reads 4 KiB at a time, which would take at
+//! least four system calls per record.
 //!
-//! Invariant: a connection holds a buffer only while it contains bytes that TLS has not consumed. An idle connection
-//! holds none; each worker thread keeps a small pool for all its connections.
+//! Invariant: a connection holds a buffer only while it contains bytes that TLS has not consumed.
+//! An idle connection holds none; each worker thread keeps a small pool for all its connections.
 
 use std::cell::RefCell;
 use std::io;
@@ -14,8 +14,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::tcp::TcpStream;
 
-/// The size of one read: two TLS records (16 KiB each, RFC 8446, section 5.1) and their overhead. It is no larger
-/// because a connection holds this much while its client sends and its session does not read.
+/// The size of one read: two TLS records (16 KiB each, RFC 8446, section 5.1) and their overhead.
+/// It is no larger because a connection holds this much while its client sends and its session does
+/// not read.
 const READ_BYTES: usize = 33 * 1024;
 
 /// The maximum number of idle buffers per thread.
@@ -60,7 +61,8 @@ impl ReadAhead {
         self.received_bytes
     }
 
-    /// Returns the buffered bytes, reading more if there are none. Returns `None` at the end of the stream.
+    /// Returns the buffered bytes, reading more if there are none. Returns `None` at the end of the
+    /// stream.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<&mut Buffered>>> {
         if self.buffered.is_none() {
             let mut buffer = take_buffer();

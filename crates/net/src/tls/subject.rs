@@ -1,7 +1,7 @@
 //! Formats a certificate's subject as Kafka does for its default principal.
 //!
-//! Kafka uses Java's `X500Principal.getName()`: RFC 2253, with `=` and `#` escaped everywhere. The formatter of
-//! `x509-parser` differs in order, separators, keywords and escaping.
+//! Kafka uses Java's `X500Principal.getName()`: RFC 2253, with `=` and `#` escaped everywhere. The
+//! formatter of `x509-parser` differs in order, separators, keywords and escaping.
 
 use data_encoding::HEXLOWER;
 use x509_parser::asn1_rs::{Any, Tag, ToDer as _};
@@ -9,10 +9,12 @@ use x509_parser::certificate::X509CertificateParser;
 use x509_parser::nom::Parser as _;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// The maximum length of a subject. Longer ones are ignored, because a truncated subject could be another client's.
+/// The maximum length of a subject. Longer ones are ignored, because a truncated subject could be
+/// another client's.
 const MAX_SUBJECT_BYTES: usize = 1024;
 
-/// Returns the subject of a DER certificate, or `None` if it is malformed, empty, too long or has control characters.
+/// Returns the subject of a DER certificate, or `None` if it is malformed, empty, too long or has
+/// control characters.
 pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
     let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
     let (_, certificate) = parser.parse(certificate).ok()?;
@@ -31,7 +33,8 @@ fn distinguished_name(name: &X509Name<'_>) -> Option<String> {
     })
 }
 
-/// Formats `TYPE=value`. The value is in hexadecimal unless it is a string and its type has a keyword.
+/// Formats `TYPE=value`. The value is in hexadecimal unless it is a string and its type has a
+/// keyword.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let oid = attribute.attr_type().to_id_string();
     let keyword = keyword(&oid);
@@ -99,7 +102,8 @@ mod tests {
 
     use super::*;
 
-    /// Each case holds the results of `getEncoded()` and `getName()` for an `X500Principal` in Java 25.
+    /// Each case holds the results of `getEncoded()` and `getName()` for an `X500Principal` in
+    /// Java 25.
     #[test]
     fn distinguished_names_match_javas_x500_principal() {
         for (hex, expected) in [

@@ -1,8 +1,10 @@
-//! Tracks whether every broker is near, so that no near connection takes a slot that a distant one may need.
+//! Tracks whether every broker is near, so that no near connection takes a slot that a distant one
+//! may need.
 //!
-//! Most distances come from the clients' own connections. But the first consumer of a distant broker may arrive when every slot
-//! is taken, so a broker that is not known to be near is also probed, with a connection that sends no request. Brokers are
-//! probed only while a near connection could use a free slot.
+//! Most distances come from the clients' own connections. But the first consumer of a distant
+//! broker may arrive when every slot is taken, so a broker that is not known to be near is also
+//! probed, with a connection that sends no request. Brokers are probed only while a near connection
+//! could use a free slot.
 //!
 //! A distant broker still counts after it has left the cluster, because it may only be restarting.
 
@@ -18,11 +20,13 @@ use crate::connector::Connector;
 use crate::socket_buffers::least_round_trip;
 use crate::stream::Stream;
 
-/// The round trip from which a broker is distant. Availability zones of one region are about 2 ms apart.
+/// The round trip from which a broker is distant. Availability zones of one region are about 2 ms
+/// apart.
 pub(super) const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(5);
 /// The shortest time between two measurements of the brokers.
 const MEASURE_INTERVAL: Duration = Duration::from_mins(1);
-/// The maximum number of connections in a probe of one broker. Other traffic can delay a single handshake.
+/// The maximum number of connections in a probe of one broker. Other traffic can delay a single
+/// handshake.
 const ATTEMPTS: usize = 3;
 
 /// The cluster as one connection sees it.
@@ -62,7 +66,8 @@ impl Distances {
         }
     }
 
-    /// Records a broker's distance from a new connection. One slow handshake does not make a near broker distant.
+    /// Records a broker's distance from a new connection. One slow handshake does not make a near
+    /// broker distant.
     pub(super) fn note_handshake(&self, node_id: i32, stream: &Stream) {
         let Some(round_trip) = least_round_trip(stream.tcp()) else {
             return;
@@ -80,8 +85,8 @@ impl Distances {
         self.state.lock().brokers.insert(node_id, Distance::Distant);
     }
 
-    /// Returns whether every live broker is known to be near, and no former broker is distant. Live brokers that are not
-    /// known to be near are measured in the background.
+    /// Returns whether every live broker is known to be near, and no former broker is distant. Live
+    /// brokers that are not known to be near are measured in the background.
     pub(super) fn are_all_near(&self, live: &[(i32, Option<HostPort>)]) -> bool {
         let mut state = self.state.lock();
         let unconfirmed: Vec<_> = live

@@ -1,9 +1,9 @@
-//! Evaluates the `config` gate for topics that hold tickets: refuses a change that would retain tickets longer than
-//! their objects, or that would compact a fallback topic. Any retention is allowed for a fallback topic, and
-//! for a topic whose objects have `lifetime: reference`.
+//! Evaluates the `config` gate for topics that hold tickets: refuses a change that would retain
+//! tickets longer than their objects, or that would compact a fallback topic. Any retention is
+//! allowed for a fallback topic, and for a topic whose objects have `lifetime: reference`.
 //!
-//! Invariant: a change that keeps or shortens the retention is never refused, unless its result is unknown. If a topic
-//! already has a long retention, `placement` keeps expiring tickets out of it.
+//! Invariant: a change that keeps or shortens the retention is never refused, unless its result is
+//! unknown. If a topic already has a long retention, `placement` keeps expiring tickets out of it.
 
 use std::time::Duration;
 
@@ -45,16 +45,17 @@ impl RetentionKey {
     }
 }
 
-/// Returns the `cleanup.policy` to evaluate after an append operation, regardless of the previous value: with `compact`, records
-/// remain forever. Returns `None` if the operation cannot extend retention.
+/// Returns the `cleanup.policy` to evaluate after an append operation, regardless of the previous
+/// value: with `compact`, records remain forever. Returns `None` if the operation cannot extend
+/// retention.
 pub fn with_cleanup(appended: &str) -> Option<String> {
     Cleanup::read(appended)?
         .compacts
         .then(|| "compact,delete".to_owned())
 }
 
-/// Returns the `cleanup.policy` to evaluate after a subtract operation: without `delete`, records remain forever. Returns `None`
-/// if the operation cannot extend retention.
+/// Returns the `cleanup.policy` to evaluate after a subtract operation: without `delete`, records
+/// remain forever. Returns `None` if the operation cannot extend retention.
 pub fn without_cleanup(subtracted: &str) -> Option<String> {
     Cleanup::read(subtracted)?.deletes.then(String::new)
 }
@@ -104,7 +105,8 @@ pub(super) struct RetentionChange<'a> {
 }
 
 impl RetentionChange<'_> {
-    /// Returns the refusal for this change, or `None` if it is allowed. `id` is called only for a refusal.
+    /// Returns the refusal for this change, or `None` if it is allowed. `id` is called only for a
+    /// refusal.
     pub(super) fn review(
         &self,
         policy: &Policy,
@@ -201,7 +203,8 @@ impl RetentionChange<'_> {
         )
     }
 
-    /// Returns the operations that change something. A request that replaces all overrides deletes those that it omits.
+    /// Returns the operations that change something. A request that replaces all overrides deletes
+    /// those that it omits.
     fn effective_ops(&self, topic: Option<&TopicFacts>) -> Vec<(RetentionKey, ConfigOp)> {
         let is_override = |key: RetentionKey| {
             Some(key.source_in(topic?.settings.retention()?)? == SettingSource::Topic)
@@ -211,7 +214,8 @@ impl RetentionChange<'_> {
                 && is_override(**key) == Some(true)
                 && self.ops.iter().all(|(named, _)| named != *key)
         });
-        // A new topic has no override to delete. An existing topic may have one, unless its settings show none.
+        // A new topic has no override to delete. An existing topic may have one, unless its
+        // settings show none.
         let is_new = self.change.kind == ConfigRequestKind::Create;
         let named = self.ops.iter().filter(|(key, op)| {
             *op != ConfigOp::Delete || (!is_new && is_override(*key) != Some(false))
@@ -227,8 +231,8 @@ fn uses_reference_store_if_denied(policy: &Policy, topic: &str) -> bool {
     placement == Some(Placement::Store(StoreKind::Reference))
 }
 
-/// Returns whether a topic already keeps records for longer than the store keeps objects, so that none of its own values
-/// is offloaded to an object that expires.
+/// Returns whether a topic already keeps records for longer than the store keeps objects, so that
+/// none of its own values is offloaded to an object that expires.
 fn is_already_protected(policy: &Policy, topic: &TopicFacts) -> bool {
     let name = &*topic.name;
     let settings = &topic.settings;
@@ -266,8 +270,9 @@ fn fallback_rule<'a>(policy: &'a Policy, topic: &str) -> Option<&'a Rule> {
     policy.holds_tickets(topic).map(|(rule, _)| rule)
 }
 
-/// Builds the refusal for a change that keeps tickets too long, on behalf of the offloading rule. `inherited` lists
-/// the times whose values are unknown. `need` omits them, so the message says to add them to the advised retention.
+/// Builds the refusal for a change that keeps tickets too long, on behalf of the offloading rule.
+/// `inherited` lists the times whose values are unknown. `need` omits them, so the message says to
+/// add them to the advised retention.
 fn shortfall_refusal(
     id: String,
     enforcement: Enforcement,
@@ -331,7 +336,8 @@ fn days(time: Duration) -> String {
     format!("{}d", time.as_secs().div_ceil(86_400))
 }
 
-/// Completes a refusal by adding its tail, which lists one operation, then `fields`, then the rule's name.
+/// Completes a refusal by adding its tail, which lists one operation, then `fields`, then the
+/// rule's name.
 fn finish(
     id: String,
     change: &ConfigChange,

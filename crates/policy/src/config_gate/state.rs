@@ -11,7 +11,8 @@ use crate::topic_config::{
     KnownValue, ValueAfterChange, breaches, value_after_change,
 };
 
-/// Returns the breaches in a topic's current configs: the values that would be refused if a request set them.
+/// Returns the breaches in a topic's current configs: the values that would be refused if a request
+/// set them.
 pub fn breaches_in_force(topic: &TopicFacts, governed: &TopicConfig) -> Vec<Breach> {
     let known = known_topic(topic, Default::default());
     let current_value = |&key: &GovernedKey| {
@@ -30,8 +31,8 @@ pub fn breaches_in_force(topic: &TopicFacts, governed: &TopicConfig) -> Vec<Brea
     breaches(&change, governed, None)
 }
 
-/// Returns the current configs of a change's target. For a topic that does not exist, returns the values that it would
-/// inherit.
+/// Returns the current configs of a change's target. For a topic that does not exist, returns the
+/// values that it would inherit.
 pub(super) fn configs_before_change(change: &ConfigChange, facts: &ClusterFacts) -> KnownConfigs {
     if change.is_broker {
         return known_broker(&change.name, &facts.brokers);
@@ -48,8 +49,9 @@ pub(super) fn configs_before_change(change: &ConfigChange, facts: &ClusterFacts)
     }
 }
 
-/// Returns a topic's settings before and after a change. Returns `None` if nothing changes, or if the broker would
-/// refuse the request because it creates an existing topic or alters a missing one.
+/// Returns a topic's settings before and after a change. Returns `None` if nothing changes, or if
+/// the broker would refuse the request because it creates an existing topic or alters a missing
+/// one.
 pub(super) fn topic_change(change: &ConfigChange, facts: &ClusterFacts) -> Option<TopicChange> {
     let topic = facts.topic(&change.name);
     if (change.kind == ConfigRequestKind::Create) == topic.is_some() {
@@ -170,7 +172,8 @@ fn known_topic(facts: &TopicFacts, inherited: [Vec<ConfigValue>; 3]) -> KnownCon
     }
 }
 
-/// Returns the values that a broker's dynamic configs override. `name` is empty for the cluster-wide default.
+/// Returns the values that a broker's dynamic configs override. `name` is empty for the
+/// cluster-wide default.
 fn known_broker(name: &str, brokers: &[BrokerFacts]) -> KnownConfigs {
     fn known_value<'a, T: Copy + 'a>(
         settings: impl Iterator<Item = &'a Setting<T>>,

@@ -1,9 +1,9 @@
 //! Detects clients that keep resending a refused batch unchanged.
 //!
-//! Java producers up to 4.1 respond to `MESSAGE_TOO_LARGE (10)` by splitting a batch that is larger than their
-//! `batch.size` into an identical batch (KAFKA-8350), and resend it until `delivery.timeout.ms`. From 4.2 on, they
-//! resend it unchanged once and then halve it. The third identical refusal therefore indicates a loop, or the second
-//! for an old Java producer.
+//! Java producers up to 4.1 respond to `MESSAGE_TOO_LARGE (10)` by splitting a batch that is larger
+//! than their `batch.size` into an identical batch (KAFKA-8350), and resend it until
+//! `delivery.timeout.ms`. From 4.2 on, they resend it unchanged once and then halve it. The third
+//! identical refusal therefore indicates a loop, or the second for an old Java producer.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -17,14 +17,16 @@ pub struct ResendKey {
     pub topic: String,
     /// The partition index.
     pub partition: i32,
-    /// The producer id, epoch, base sequence and CRC. The CRC is needed because an idempotent producer reuses the
-    /// sequence number of a refused batch for the next one, and three different batches are not a loop.
+    /// The producer id, epoch, base sequence and CRC. The CRC is needed because an idempotent
+    /// producer reuses the sequence number of a refused batch for the next one, and three different
+    /// batches are not a loop.
     pub identity: (i64, i16, i32, u32),
 }
 
 /// Refusals further apart than this are not a loop.
 const WINDOW: Duration = Duration::from_mins(1);
-/// The maximum number of refused batches remembered per session. A producer has five requests in flight per broker.
+/// The maximum number of refused batches remembered per session. A producer has five requests in
+/// flight per broker.
 const MAX_REMEMBERED: usize = 64;
 
 /// The recent refusals of one session.
@@ -50,7 +52,8 @@ impl LoopDetector {
         false
     }
 
-    /// Returns whether the client is a Java client older than 4.2, which splits a batch into an identical one.
+    /// Returns whether the client is a Java client older than 4.2, which splits a batch into an
+    /// identical one.
     pub fn is_old_java(software_name: &str, software_version: &str) -> bool {
         apache_version(software_name, software_version).is_some_and(|version| version < (4, 2, 0))
     }

@@ -1,22 +1,24 @@
 //! Detects consumers that cannot get past a large batch and keep returning to the same offset.
 //!
-//! A consumer may return on the same connection (a handler fails and seeks back) or on successive connections (the
-//! process runs out of memory, a record cannot be deserialised, or a failed task is restarted).
+//! A consumer may return on the same connection (a handler fails and seeks back) or on successive
+//! connections (the process runs out of memory, a record cannot be deserialised, or a failed task
+//! is restarted).
 //!
-//! Clients fetch ahead of their application, so requests beyond the batch prove little. The detector counts *returns*
-//! instead. A Fetch request names no group, and many consumers may share a client id and an address. A connection is
-//! therefore compared only with itself, and a new connection only with the history of a *closed* one
-//! ([`ClosedHistories`]), so groups that start together are never mistaken for one consumer. Two events look like a
-//! return but do not count:
+//! Clients fetch ahead of their application, so requests beyond the batch prove little. The
+//! detector counts *returns* instead. A Fetch request names no group, and many consumers may share
+//! a client id and an address. A connection is therefore compared only with itself, and a new
+//! connection only with the history of a *closed* one ([`ClosedHistories`]), so groups that start
+//! together are never mistaken for one consumer. Two events look like a return but do not count:
 //!
-//! * **A rebalance** ([`GroupActivity`]). With the eager protocol, every member goes back to its committed offset. With
-//!   the other protocols, the member that receives a partition does.
-//! * **A deliberate reread**, such as `seekToBeginning` or a tool that starts from the beginning. The client first
-//!   sends ListOffsets, which an application that seeks back to its record does not. The return counts anyway if the
-//!   previous reader never requested anything beyond the batch, or if the same group starts again.
+//! * **A rebalance** ([`GroupActivity`]). With the eager protocol, every member goes back to its
+//!   committed offset. With the other protocols, the member that receives a partition does.
+//! * **A deliberate reread**, such as `seekToBeginning` or a tool that starts from the beginning.
+//!   The client first sends ListOffsets, which an application that seeks back to its record does
+//!   not. The return counts anyway if the previous reader never requested anything beyond the
+//!   batch, or if the same group starts again.
 //!
-//! Invariant: only [`ClosedHistories`] takes a lock. It is used when a connection is first served a large batch of a
-//! partition, and when the connection closes.
+//! Invariant: only [`ClosedHistories`] takes a lock. It is used when a connection is first served a
+//! large batch of a partition, and when the connection closes.
 
 mod groups;
 mod history;
@@ -30,15 +32,18 @@ pub(crate) use history::ClosedHistories;
 
 /// The size from which a batch is tracked. Smaller batches cause no size-related problems.
 pub const TRACKED_BATCH_BYTES: u64 = 64 * 1024;
-/// The number of deliveries at which a consumer counts as stuck. Two may be chance or a lost connection.
+/// The number of deliveries at which a consumer counts as stuck. Two may be chance or a lost
+/// connection.
 const STUCK_DELIVERIES: u32 = 3;
-/// The longest interval between two deliveries of one loop. A restarting container backs off for at most five minutes.
+/// The longest interval between two deliveries of one loop. A restarting container backs off for at
+/// most five minutes.
 const WINDOW: Duration = Duration::from_mins(10);
-/// The maximum number of visits remembered per partition. They cover where the consumer returned to and where it is
-/// now.
+/// The maximum number of visits remembered per partition. They cover where the consumer returned to
+/// and where it is now.
 const MAX_VISITS: usize = 4;
 
-/// A hash of a client id and an IP address. The port is excluded, because it changes when a consumer restarts.
+/// A hash of a client id and an IP address. The port is excluded, because it changes when a
+/// consumer restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerId(u64);
 
@@ -103,15 +108,15 @@ pub struct ReadPass {
     joins: JoinCounts,
     is_deliberate: bool,
     is_rebalanced: bool,
-    /// Whether this pass has counted a return. Later large batches are delivered again for the same reason and do not
-    /// count.
+    /// Whether this pass has counted a return. Later large batches are delivered again for the same
+    /// reason and do not count.
     is_counted: bool,
 }
 
 impl ReadPass {
-    /// Records that the partition is served from `offset`, and returns whether a new pass begins: the consumer starts
-    /// here or has returned. `joins` counts the consumer's group joins. `is_reset` returns whether it sent ListOffsets
-    /// since it was last served.
+    /// Records that the partition is served from `offset`, and returns whether a new pass begins:
+    /// the consumer starts here or has returned. `joins` counts the consumer's group joins.
+    /// `is_reset` returns whether it sent ListOffsets since it was last served.
     #[inline]
     pub fn served(
         &mut self,
@@ -125,7 +130,8 @@ impl ReadPass {
         if begins {
             let is_return = before.is_some();
             self.is_rebalanced = is_return && joins.rebalances != joined.rebalances;
-            // A consumer that was evicted from a group without committed offsets also sends ListOffsets.
+            // A consumer that was evicted from a group without committed offsets also sends
+            // ListOffsets.
             let is_evicted = is_return && joins.starts != joined.starts;
             self.is_deliberate = is_reset() && !is_evicted;
             self.is_counted = false;
@@ -174,8 +180,8 @@ struct Visit {
 }
 
 impl BatchVisits {
-    /// Starts tracking when a connection is first served a large batch of a partition. Takes over the history of a
-    /// closed connection of the same consumer, if there is one.
+    /// Starts tracking when a connection is first served a large batch of a partition. Takes over
+    /// the history of a closed connection of the same consumer, if there is one.
     pub fn new(
         watch: &StuckConsumerTracker,
         key: ConsumerPartition,
@@ -207,7 +213,8 @@ impl BatchVisits {
         }
     }
 
-    /// Records the delivery of a large batch. Returns the number of deliveries if the consumer is stuck.
+    /// Records the delivery of a large batch. Returns the number of deliveries if the consumer is
+    /// stuck.
     pub fn served(&mut self, batch: &ServedLargeBatch, pass: &mut ReadPass) -> Option<u64> {
         let ServedLargeBatch { offset, now, .. } = *batch;
         let is_same_group = self.is_same_group;
@@ -219,8 +226,8 @@ impl BatchVisits {
         let is_expired = now.saturating_duration_since(visit.last) > WINDOW;
         let is_reread =
             pass.is_deliberate && visit.is_past && !(visit.is_inherited && is_same_group);
-        // A large batch behind smaller ones counts only if the consumer showed that it received it, by requesting a
-        // later offset.
+        // A large batch behind smaller ones counts only if the consumer showed that it received it,
+        // by requesting a later offset.
         let is_unread = batch.behind.is_some() && !visit.is_past && !visit.is_inherited;
         let is_rebalanced = pass.is_rebalanced && !visit.is_inherited;
         let restarts_count = is_expired || is_reread;
@@ -241,7 +248,8 @@ impl BatchVisits {
 
     fn remember(&mut self, batch: &ServedLargeBatch) {
         if self.visits.len() >= MAX_VISITS {
-            // Evict the least visited entry. On a tie, prefer one that was merely passed through, then the oldest.
+            // Evict the least visited entry. On a tie, prefer one that was merely passed through,
+            // then the oldest.
             let entries = self.visits.iter().enumerate();
             let victim = entries.min_by_key(|(_, visit)| (visit.count, visit.is_start, visit.last));
             if let Some(index) = victim.map(|(index, _)| index) {

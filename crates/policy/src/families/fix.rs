@@ -10,8 +10,8 @@ use crate::rules::Policy;
 pub enum GapFix {
     /// Enforce the family, whose member only shares a limit with its main topic.
     Declare(Declaration),
-    /// Raise the `max.request.size` of the member's writer to this many bytes. `None` if the main topic offloads, because
-    /// then only the operator knows the largest value.
+    /// Raise the `max.request.size` of the member's writer to this many bytes. `None` if the main
+    /// topic offloads, because then only the operator knows the largest value.
     Writer(Option<u64>),
     /// Raise this config of the member to this many bytes.
     TopicConfig(&'static str, u64),
@@ -46,7 +46,8 @@ impl Policy {
 }
 
 impl GapFix {
-    /// Describes the change to one member, starting in lowercase. Returns `None` if the operator has to choose one.
+    /// Describes the change to one member, starting in lowercase. Returns `None` if the operator
+    /// has to choose one.
     pub fn text(&self, topic: &str, gap: &Gap) -> Option<String> {
         Some(match self {
             Self::Declare(Declaration {

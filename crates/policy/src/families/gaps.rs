@@ -11,7 +11,8 @@ use sizegate_protocol::vocabulary::{
 use super::MemberRecords;
 use crate::rules::{LearnedBatchLimit, Policy, TopicPolicy};
 
-/// The minimum overhead of a record: one byte each for its attributes, timestamp delta and offset delta.
+/// The minimum overhead of a record: one byte each for its attributes, timestamp delta and offset
+/// delta.
 const MIN_RECORD_OVERHEAD_BYTES: u64 = 3;
 
 /// The default of `max.decompressed.message.bytes` (Kafka 4.4). No larger value is ever needed.
@@ -34,7 +35,8 @@ pub struct Gap {
     pub gate: Gate,
     /// The owner of the limit that the main topic's limit is compared with.
     pub holder: LimitOwner,
-    /// The largest size of one record at this gate that the main topic's own limits allow, if they bound it.
+    /// The largest size of one record at this gate that the main topic's own limits allow, if they
+    /// bound it.
     pub main_bytes: Option<u64>,
     /// The limit of the member or of its writer.
     pub member_bytes: u64,
@@ -42,7 +44,8 @@ pub struct Gap {
     pub topic_config: Option<&'static str>,
     /// The margin that the member needs above its main topic at this gate.
     pub headroom_bytes: u64,
-    /// The amount by which the member's limit is too small, or 0 if it suffices; `None` if the main topic is unlimited.
+    /// The amount by which the member's limit is too small, or 0 if it suffices; `None` if the main
+    /// topic is unlimited.
     pub missing_bytes: Option<u64>,
 }
 
@@ -53,8 +56,9 @@ impl Gap {
     }
 }
 
-/// Returns whether a member and its writer accept every record that the main topic's own limits accept; `None` if that
-/// depends on an unknown batch limit. This defines "aligned" for `align`, `check` and the metric.
+/// Returns whether a member and its writer accept every record that the main topic's own limits
+/// accept; `None` if that depends on an unknown batch limit. This defines "aligned" for `align`,
+/// `check` and the metric.
 pub fn is_aligned(records: MemberRecords, gaps: &[Gap]) -> Option<bool> {
     if records == MemberRecords::Originals || gaps.iter().any(Gap::is_open) {
         return Some(false);
@@ -69,16 +73,16 @@ pub fn largest_gap(gaps: &[Gap]) -> Option<u64> {
     gaps.iter().filter_map(|gap| gap.missing_bytes).max()
 }
 
-/// Returns the limits of a topic's [`Policy::base_policy`] or [`Policy::member_policy`]. `learned` is its limit at the broker,
-/// which applies regardless of the configuration.
+/// Returns the limits of a topic's [`Policy::base_policy`] or [`Policy::member_policy`]. `learned`
+/// is its limit at the broker, which applies regardless of the configuration.
 pub fn own_limits(mut own: TopicPolicy, learned: Option<LearnedBatchLimit>) -> Vec<Limit> {
     own.inherits = true;
     let inside = own.inside_limits().iter().cloned();
     own.batch_limit(learned).into_iter().chain(inside).collect()
 }
 
-/// Compares the own limits of a main topic and a member, gate by gate. Skips gates at which the member is unlimited or
-/// a limit is unknown. `learned` returns a topic's own limit at the broker.
+/// Compares the own limits of a main topic and a member, gate by gate. Skips gates at which the
+/// member is unlimited or a limit is unknown. `learned` returns a topic's own limit at the broker.
 pub fn gaps(
     policy: &Policy,
     main: &str,
@@ -136,7 +140,8 @@ pub fn gaps(
         };
         Some(max_bytes.min(policy.frame_bytes))
     } else {
-        // A batch limit does not bound compressed records, so without another limit the record counts as uncompressed.
+        // A batch limit does not bound compressed records, so without another limit the record
+        // counts as uncompressed.
         let by_batch = || Some(size_at(Gate::Estimate, main_bytes(Gate::Batch)?));
         main_bytes(Gate::Estimate).or_else(by_batch)
     };
@@ -151,8 +156,8 @@ pub fn gaps(
     own.chain(writer_gap).collect()
 }
 
-/// Returns the gap of a member whose `max.decompressed.message.bytes` is below that of its main topic. `limit_of` returns a
-/// topic's value.
+/// Returns the gap of a member whose `max.decompressed.message.bytes` is below that of its main
+/// topic. `limit_of` returns a topic's value.
 pub fn decompression_gap(
     policy: &Policy,
     main: &str,
@@ -175,7 +180,8 @@ pub fn decompression_gap(
     })
 }
 
-/// Returns the largest size at a gate that an uncompressed one-record batch of `batch_bytes` can have.
+/// Returns the largest size at a gate that an uncompressed one-record batch of `batch_bytes` can
+/// have.
 fn size_at(gate: Gate, batch_bytes: u64) -> u64 {
     let record_bytes = batch_bytes.saturating_sub(BATCH_HEADER_BYTES as u64);
     match gate {
@@ -203,12 +209,14 @@ mod tests {
     /// The expected values use Kafka's arithmetic for a record with a null key and no headers.
     #[test]
     fn the_maximum_estimate_is_derived_from_the_record_size() {
-        // The largest value that the broker's default limit allows makes a batch of 1,048,588 bytes. Its estimate is 1,048,603.
+        // The largest value that the broker's default limit allows makes a batch of 1,048,588
+        // bytes. Its estimate is 1,048,603.
         assert_eq!(estimate_of(1_048_588 - 61), 1_048_603);
         // A limit of 2,097,152 allows a value of 2,097,078 bytes, whose length takes four bytes.
         assert_eq!(estimate_of(2_097_152 - 61), 2_097_078 + 88);
-        // A record with a null key, a null value and no headers has seven bytes. Three of them hold the key length, the
-        // value length and the header count. The estimate is those three bytes plus 82 bytes of overhead.
+        // A record with a null key, a null value and no headers has seven bytes. Three of them hold
+        // the key length, the value length and the header count. The estimate is those three bytes
+        // plus 82 bytes of overhead.
         assert_eq!(estimate_of(7), 82 + 3);
     }
 }

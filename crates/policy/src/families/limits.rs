@@ -1,8 +1,9 @@
-//! Derives limits across a family: a member inherits its main topic's limits plus headroom, and a main topic's limits
-//! are lowered to what its members and their producer accept.
+//! Derives limits across a family: a member inherits its main topic's limits plus headroom, and a
+//! main topic's limits are lowered to what its members and their producer accept.
 //!
-//! A member reports the size limits that it inherits, but is exempt from them. Its main topic can hold larger records, such as
-//! older ones, and refusing their dead letters would only block a consumer. Inherited limits therefore lower nothing either.
+//! A member reports the size limits that it inherits, but is exempt from them. Its main topic can
+//! hold larger records, such as older ones, and refusing their dead letters would only block a
+//! consumer. Inherited limits therefore lower nothing either.
 //!
 //! Invariant: only configured members of enforcing families change another topic's limit. A
 //! member's limit that does not exceed the headroom is ignored, because the main topic would
@@ -29,9 +30,10 @@ pub struct ReachableMember<'a> {
 }
 
 impl Policy {
-    /// Returns a topic's policy before it is lowered for the topic's own members. A member without a rule of its own
-    /// inherits its main topic's rule limits plus headroom, or the largest such limits if it has several main topics.
-    /// A topic that is only named like a member has room for dead letters.
+    /// Returns a topic's policy before it is lowered for the topic's own members. A member without
+    /// a rule of its own inherits its main topic's rule limits plus headroom, or the largest such
+    /// limits if it has several main topics. A topic that is only named like a member has room for
+    /// dead letters.
     pub fn base_policy(&self, topic: &str) -> TopicPolicy {
         self.base_policy_for(topic, &ClientRules::default())
     }
@@ -55,8 +57,8 @@ impl Policy {
             .without_inherited_limits()
     }
 
-    /// Implements [`Policy::base_policy_for`]. `path` holds the topics being resolved, because families from different
-    /// configuration entries may form a cycle.
+    /// Implements [`Policy::base_policy_for`]. `path` holds the topics being resolved, because
+    /// families from different configuration entries may form a cycle.
     fn resolve_base<'a>(
         &'a self,
         topic: &'a str,
@@ -78,7 +80,8 @@ impl Policy {
         let Some(mut inherited) = widened else {
             return resolve_rules;
         };
-        // The member's batches have a limit on their total only where the operator wrote one for this topic.
+        // The member's batches have a limit on their total only where the operator wrote one for
+        // this topic.
         let larger = |written: &Limit| {
             let limit = inherited
                 .configured()
@@ -98,10 +101,11 @@ impl Policy {
         inherited
     }
 
-    /// Returns the main topics whose rules a topic inherits; none if it is no enforced member or has its own rule.
+    /// Returns the main topics whose rules a topic inherits; none if it is no enforced member or
+    /// has its own rule.
     ///
-    /// A member's first matching rule is its own unless that rule also matches one of its main topics. The limits of such a
-    /// rule are meant for records that have not gained headers yet.
+    /// A member's first matching rule is its own unless that rule also matches one of its main
+    /// topics. The limits of such a rule are meant for records that have not gained headers yet.
     fn inherited_from(&self, topic: &str, client: &ClientRules) -> Vec<&str> {
         let mains = self.enforcing_mains(topic);
         let is_own = |rule: usize| !mains.iter().any(|main| self.rule_matches(rule, main));
@@ -112,7 +116,8 @@ impl Policy {
         }
     }
 
-    /// Returns the topic whose rule gives `topic` its action and limits: the topic itself, or a main topic of its family.
+    /// Returns the topic whose rule gives `topic` its action and limits: the topic itself, or a
+    /// main topic of its family.
     pub fn rule_owner<'a>(&'a self, topic: &'a str, client: &ClientRules) -> &'a str {
         let mut owner = topic;
         let mut path = vec![topic];
@@ -125,7 +130,8 @@ impl Policy {
         owner
     }
 
-    /// Returns the rule that gives a topic its action and limits. A member without its own rule has its main topic's.
+    /// Returns the rule that gives a topic its action and limits. A member without its own rule has
+    /// its main topic's.
     pub fn rule_in_effect(&self, topic: &str, client: &ClientRules) -> Option<&Rule> {
         self.rule_for_client(self.rule_owner(topic, client), client)
     }
@@ -146,7 +152,8 @@ impl Policy {
         } in reached
         {
             let own = self.member_policy(&member.topic);
-            // A member that only observes or offloads does not refuse, so its rule does not constrain the main topic.
+            // A member that only observes or offloads does not refuse, so its rule does not
+            // constrain the main topic.
             if self.observes() || matches!(own.action, Action::Reject | Action::Divert) {
                 for limit in own.configured() {
                     let rule = limit.name.clone().unwrap_or_else(|| LIMITS.into());
@@ -177,7 +184,8 @@ impl Policy {
                 headroom_bytes,
             });
         }
-        // The sort is stable, so the topic's own limit wins a tie, and otherwise the first member's.
+        // The sort is stable, so the topic's own limit wins a tie, and otherwise the first
+        // member's.
         limits.sort_by_key(|limit| (limit.gate, limit.value));
         let mut tightest = Vec::new();
         for of_gate in limits.chunk_by(|first, second| first.gate == second.gate) {
@@ -189,8 +197,9 @@ impl Policy {
         policy.members = bounds;
     }
 
-    /// Returns the topics that a main topic's records can reach, with one headroom per hop. A member may be the main
-    /// topic of another family, whose members then constrain it too. `follow` selects the members to include.
+    /// Returns the topics that a main topic's records can reach, with one headroom per hop. A
+    /// member may be the main topic of another family, whose members then constrain it too.
+    /// `follow` selects the members to include.
     pub fn reachable_members(
         &self,
         main: &str,
@@ -268,7 +277,8 @@ fn with_headroom(mut main: TopicPolicy, headroom: u64) -> TopicPolicy {
     main
 }
 
-/// Merges two policies, keeping the more permissive limit at each gate. All other settings come from the first.
+/// Merges two policies, keeping the more permissive limit at each gate. All other settings come
+/// from the first.
 fn more_permissive(mut first: TopicPolicy, second: TopicPolicy) -> TopicPolicy {
     let larger = |limit: &Limit| {
         let other = second.configured().find(|other| other.gate == limit.gate)?;

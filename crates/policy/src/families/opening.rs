@@ -1,9 +1,11 @@
-//! Detects topic config changes that would open a gap in a family, so that a record accepted by a main topic would not
-//! fit one of its members. The refusal messages say which topic to change first.
+//! Detects topic config changes that would open a gap in a family, so that a record accepted by a
+//! main topic would not fit one of its members. The refusal messages say which topic to change
+//! first.
 //!
-//! Invariant: a change that keeps or narrows every gap is never refused, so raising a member's limit always passes.
-//! Creating a topic is never refused either: applications create their own retry and dead-letter topics with the broker's
-//! defaults, and the main topic's limit then follows them.
+//! Invariant: a change that keeps or narrows every gap is never refused, so raising a member's
+//! limit always passes. Creating a topic is never refused either: applications create their own
+//! retry and dead-letter topics with the broker's defaults, and the main topic's limit then follows
+//! them.
 
 mod message;
 #[cfg(test)]
@@ -82,8 +84,9 @@ pub struct FamilyVerdict {
     pub warned: BTreeMap<usize, Vec<OpenedGap>>,
 }
 
-/// Evaluates all steps of a request together, because one step may close a gap that another opens. `policy` must
-/// include the topics that the request would create. `known` returns the effective settings of every other topic.
+/// Evaluates all steps of a request together, because one step may close a gap that another opens.
+/// `policy` must include the topics that the request would create. `known` returns the effective
+/// settings of every other topic.
 pub fn judge(
     policy: &Policy,
     steps: &[TopicChange],
@@ -127,7 +130,8 @@ struct Simulation<'a> {
 type ByStep = BTreeMap<usize, Vec<OpenedGap>>;
 
 impl Simulation<'_> {
-    /// Returns the gaps that the active steps open: first those to refuse, then those to warn about.
+    /// Returns the gaps that the active steps open: first those to refuse, then those to warn
+    /// about.
     fn opened_gaps(&self) -> (ByStep, ByStep) {
         let mut enforced = ByStep::new();
         let mut warned = ByStep::new();
@@ -158,7 +162,8 @@ impl Simulation<'_> {
                 target.entry(index).or_default().push(opened);
             }
             if let Some((index, opened)) = self.codec_gap(family, member) {
-                // The main topic has to be changed before its members, so only a member's change is refused.
+                // The main topic has to be changed before its members, so only a member's change is
+                // refused.
                 let is_member_step = self.step(&member.topic) == Some(index);
                 let target = if enforces && is_member_step {
                     &mut enforced
@@ -190,7 +195,8 @@ impl Simulation<'_> {
         }
     }
 
-    /// Returns the member's shortfall at the batch gate, the main topic's limit and the member's limit.
+    /// Returns the member's shortfall at the batch gate, the main topic's limit and the member's
+    /// limit.
     fn shortfall(
         &self,
         family: &Family,

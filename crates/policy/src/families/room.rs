@@ -4,8 +4,8 @@
 //!
 //! * Only names are compared, so no login or topic listing is needed, and the room applies from a
 //!   topic's first record.
-//! * The room only admits records that would otherwise be refused. It changes no other topic's limit, and never decides whether
-//!   a record is diverted or offloaded.
+//! * The room only admits records that would otherwise be refused. It changes no other topic's
+//!   limit, and never decides whether a record is diverted or offloaded.
 
 use sizegate_config::Rule;
 use sizegate_config::families::MemberName;
@@ -66,7 +66,8 @@ impl Policy {
             return None;
         }
         let name = MemberName::parse(topic)?;
-        // With `divert` or `offload`, a higher limit would forward the record to a broker that refuses it.
+        // With `divert` or `offload`, a higher limit would forward the record to a broker that
+        // refuses it.
         let action = action_of(self.rule_for_client(topic, client));
         let is_excluded = matches!(action, Action::Divert | Action::Offload)
             || !self.enforcing_mains(topic).is_empty()
@@ -75,8 +76,8 @@ impl Policy {
         (!is_excluded).then_some(name)
     }
 
-    /// Returns the limits that rules enforce for the possible main topics. A main topic's producer may
-    /// be this client or an unidentified one, so the rules for both are included.
+    /// Returns the limits that rules enforce for the possible main topics. A main topic's producer
+    /// may be this client or an unidentified one, so the rules for both are included.
     ///
     /// The top-level limits do not count, because they apply to any name. Otherwise, `logs.error`
     /// would escape a rule for `logs.*` through a topic `logs` that need not exist.
@@ -105,7 +106,8 @@ fn is_top_level(limit: &Limit) -> bool {
     limit.name.as_deref() == Some(LIMITS)
 }
 
-/// Returns the configured action, even in observe mode, so that observe mode reports what enforcement would do.
+/// Returns the configured action, even in observe mode, so that observe mode reports what
+/// enforcement would do.
 fn action_of(rule: Option<&Rule>) -> Action {
     rule.map_or(Action::Reject, |rule| rule.action)
 }

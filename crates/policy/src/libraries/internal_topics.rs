@@ -67,7 +67,8 @@ pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTop
         || name.ends_with(".heartbeats")
         || name.ends_with(".checkpoints.internal")
         || name.starts_with("mm2-") && name.ends_with(".internal");
-    // Strimzi's names for the topics of MirrorMaker's workers are like `mirrormaker2-cluster-configs`.
+    // Strimzi's names for the topics of MirrorMaker's workers are like
+    // `mirrormaker2-cluster-configs`.
     if mirrors || is_worker_topic(name, "mirrormaker2") {
         return Some(InternalTopicOwner::MirrorMaker);
     }
@@ -80,8 +81,8 @@ pub fn internal_topic_owner(name: &str, is_internal: bool) -> Option<InternalTop
     is_worker_topic(name, "connect").then_some(InternalTopicOwner::Connect)
 }
 
-/// Recognises names such as `connect-configs`, `my-connect-offsets`, `connect-cluster-status` and `connect_statuses`:
-/// the last part names the content, and an earlier part is `program`.
+/// Recognises names such as `connect-configs`, `my-connect-offsets`, `connect-cluster-status` and
+/// `connect_statuses`: the last part names the content, and an earlier part is `program`.
 fn is_worker_topic(name: &str, program: &str) -> bool {
     let parts: Vec<&str> = name.split(['-', '_', '.']).collect();
     let Some((last, before)) = parts.split_last() else {

@@ -1,8 +1,8 @@
-//! Decides what a producer and its topic need so that large values arrive: the producer's limit, its timeout and
-//! acknowledgements, and the limits that its full batches meet.
+//! Decides what a producer and its topic need so that large values arrive: the producer's limit,
+//! its timeout and acknowledgements, and the limits that its full batches meet.
 //!
-//! Refusals and every form of `explain` take their advice from [`needs`]. `docs/claim-check.md` states the same in its steps
-//! 5 and 6.
+//! Refusals and every form of `explain` take their advice from [`needs`]. `docs/claim-check.md`
+//! states the same in its steps 5 and 6.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use sizegate_protocol::vocabulary::BATCHING_BYTES;
 use crate::libraries::library::Library;
 use crate::libraries::margin::with_margin;
 
-/// The maximum time for which a request waits for its uploads or copies. It is below the 30 s request timeout of most clients.
+/// The maximum time for which a request waits for its uploads or copies. It is below the 30 s
+/// request timeout of most clients.
 pub const MAX_REWRITE_TIME: Duration = Duration::from_secs(24);
 
 /// The producer's limit in the guide. It is assumed for a limit that was raised to an unknown size.
@@ -20,8 +21,8 @@ const GUIDE_LIMIT_BYTES: u64 = 10_000_000;
 /// The reason why a topic that offloads still refuses a batch.
 pub const NOT_SHRINKABLE: &str = "Offloading cannot shrink small records.";
 
-/// Expands to the rule for raising a producer's limit for one record, if that setting also sizes its batches. It must be
-/// short enough for a refusal message.
+/// Expands to the rule for raising a producer's limit for one record, if that setting also sizes
+/// its batches. It must be short enough for a refusal message.
 #[macro_export]
 macro_rules! raising_rule {
     ($setting:literal) => {
@@ -53,11 +54,14 @@ pub struct Situation {
 pub struct Needs {
     /// The rule for making room, if the producer's limit for one record also sizes its batches.
     pub rule: Option<&'static str>,
-    /// The known or assumed size of that limit, which every limit on a batch must then allow. `None` means the default.
+    /// The known or assumed size of that limit, which every limit on a batch must then allow.
+    /// `None` means the default.
     pub full_batch_bytes: Option<u64>,
-    /// Whether a batch that is too large in total needs that room, because smaller batches would end the offloading.
+    /// Whether a batch that is too large in total needs that room, because smaller batches would
+    /// end the offloading.
     pub must_make_room: bool,
-    /// The producer's settings that let an upload finish and report its failure. Empty if its defaults do that.
+    /// The producer's settings that let an upload finish and report its failure. Empty if its
+    /// defaults do that.
     pub upload_settings: &'static [&'static str],
 }
 
@@ -97,8 +101,8 @@ pub fn needs(situation: Situation) -> Needs {
     }
 }
 
-/// Returns the advice for a batch of several records that is too large although its topic offloads, if smaller batches would
-/// end the offloading.
+/// Returns the advice for a batch of several records that is too large although its topic offloads,
+/// if smaller batches would end the offloading.
 pub fn room_for_offloading(library: Option<Library>, batch_bytes: u64) -> Option<String> {
     let needs = needs(Situation {
         library,
@@ -109,7 +113,8 @@ pub fn room_for_offloading(library: Option<Library>, batch_bytes: u64) -> Option
     Some(format!("{NOT_SHRINKABLE} {}", needs.rule?))
 }
 
-/// Returns the settings with which a library waits for [`MAX_REWRITE_TIME`] and for the acknowledgement.
+/// Returns the settings with which a library waits for [`MAX_REWRITE_TIME`] and for the
+/// acknowledgement.
 const fn upload_settings(library: Library) -> &'static [&'static str] {
     match library {
         Library::FranzGo => &["kgo.ProduceRequestTimeout(30 * time.Second),"],

@@ -3,8 +3,8 @@
 /// The largest value of Kafka's size limits, which are INT32s like its length fields.
 pub const MAX_LIMIT_BYTES: u64 = i32::MAX as u64;
 
-/// Returns a limit that allows at least 10% more than `bytes`. It is rounded up, so that sizes which differ only by some
-/// overhead usually get the same limit.
+/// Returns a limit that allows at least 10% more than `bytes`. It is rounded up, so that sizes
+/// which differ only by some overhead usually get the same limit.
 pub fn with_margin(bytes: u64) -> u64 {
     let least = bytes.saturating_add(bytes / 10);
     let step = least

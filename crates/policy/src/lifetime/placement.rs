@@ -1,8 +1,8 @@
-//! Decides whether a topic's values may be offloaded to objects that expire. The reference has the table, under "Topics that
-//! outlive their objects".
+//! Decides whether a topic's values may be offloaded to objects that expire. The reference has the
+//! table, under "Topics that outlive their objects".
 //!
-//! Invariant: the proxy, observe mode, `scan`, `explain`, the `config` gate, the findings and the retention margin metric
-//! all call [`Policy::placement_under`]. None duplicates its logic.
+//! Invariant: the proxy, observe mode, `scan`, `explain`, the `config` gate, the findings and the
+//! retention margin metric all call [`Policy::placement_under`]. None duplicates its logic.
 
 use std::sync::Arc;
 
@@ -18,16 +18,19 @@ use crate::violation::Outliving;
 /// The destination of a topic's large values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Placement {
-    /// A store that keeps each object for as long as its ticket, as far as the topics' settings can be known.
+    /// A store that keeps each object for as long as its ticket, as far as the topics' settings can
+    /// be known.
     Store(StoreKind),
-    /// The store that expires by age, but only if no record of the batch exceeds [`Outliving::room_bytes`]. For any other
-    /// batch, or if there is no room, the rule acts like `reject`.
+    /// The store that expires by age, but only if no record of the batch exceeds
+    /// [`Outliving::room_bytes`]. For any other batch, or if there is no room, the rule acts like
+    /// `reject`.
     Limited(Outliving),
-    /// The store that expires by age, but only if the broker would not accept the batch unchanged. This applies to a family
-    /// member whose tickets would outlive their objects in the named topic. Refusing is worse, because a refused dead
-    /// letter blocks its consumer or is dropped.
+    /// The store that expires by age, but only if the broker would not accept the batch unchanged.
+    /// This applies to a family member whose tickets would outlive their objects in the named
+    /// topic. Refusing is worse, because a refused dead letter blocks its consumer or is dropped.
     LastResort(Arc<str>),
-    /// Undecided, because the named topic's settings have not been read yet. The producer gets a retriable error.
+    /// Undecided, because the named topic's settings have not been read yet. The producer gets a
+    /// retriable error.
     Postponed(Arc<str>),
 }
 
@@ -35,7 +38,8 @@ pub enum Placement {
 struct Holders {
     /// The topic, and the declared members that can receive its tickets.
     of_tickets: Vec<Arc<str>>,
-    /// The other declared members that would offload its dead letters by age. They matter only without a reference store.
+    /// The other declared members that would offload its dead letters by age. They matter only
+    /// without a reference store.
     of_values: Vec<MemberBound>,
 }
 
@@ -46,8 +50,8 @@ impl OffloadPolicy {
 }
 
 impl Policy {
-    /// Returns the destination of a topic's values under the first rule that offloads it by age, in any mode, for a producer that
-    /// waits for its responses.
+    /// Returns the destination of a topic's values under the first rule that offloads it by age, in
+    /// any mode, for a producer that waits for its responses.
     pub fn placement(
         &self,
         topic: &str,
@@ -57,8 +61,8 @@ impl Policy {
         Some(self.placement_under(&offload, topic, true, settings_of))
     }
 
-    /// Returns the destination of a topic's values under one rule. `client_waits` is false for `acks=0`, and `settings_of` is
-    /// called only for [`Policy::deciding_topics`].
+    /// Returns the destination of a topic's values under one rule. `client_waits` is false for
+    /// `acks=0`, and `settings_of` is called only for [`Policy::deciding_topics`].
     pub fn placement_under(
         &self,
         offload: &OffloadPolicy,
@@ -113,10 +117,11 @@ impl Policy {
         self.holders(offload, topic).names().cloned().collect()
     }
 
-    /// Returns whether a retriable error does less harm than a rewrite without the settings. With `acks=0`, the batch would be
-    /// lost, and a dead letter would block its consumer or be dropped.
+    /// Returns whether a retriable error does less harm than a rewrite without the settings. With
+    /// `acks=0`, the batch would be lost, and a dead letter would block its consumer or be dropped.
     pub fn can_wait_for_settings(&self, topic: &str, client_waits: bool) -> bool {
-        // A replica whose login fails knows few topics and families, so a member must be recognised by name alone.
+        // A replica whose login fails knows few topics and families, so a member must be recognised
+        // by name alone.
         let may_be_member = is_named_like_member(topic)
             || self.families().of_member(topic).next().is_some()
             || !self.declared_mains(topic).is_empty();
@@ -166,7 +171,8 @@ impl Policy {
                     });
                 }
             }
-            // An unlisted member may exist but be hidden. That matters only if there is a reference store.
+            // An unlisted member may exist but be hidden. That matters only if there is a reference
+            // store.
             let family = self.families().of_main(topic);
             let unlisted = family.iter().flat_map(|family| &family.absent);
             let unlisted =
@@ -187,7 +193,8 @@ impl Holders {
     }
 }
 
-/// Returns the size of the largest record whose dead letter fits a member even if it does not compress.
+/// Returns the size of the largest record whose dead letter fits a member even if it does not
+/// compress.
 fn room_bytes(member: &MemberBound, settings: &SettingsLookup) -> u64 {
     let limit_bytes = settings.last_read().and_then(|it| {
         let (batch_bytes, _) = it.batch_limit()?;

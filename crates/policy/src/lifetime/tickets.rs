@@ -1,6 +1,7 @@
 //! Determines the lifetime of the tickets that a topic may hold, from the configuration alone.
 //!
-//! Invariant: a topic that may receive tickets of both lifetimes is treated as if all of them expired by age.
+//! Invariant: a topic that may receive tickets of both lifetimes is treated as if all of them
+//! expired by age.
 
 use std::time::Duration;
 
@@ -14,8 +15,9 @@ use crate::rules::{Policy, TicketRule};
 const TOPIC: &str = "{topic}";
 
 impl Policy {
-    /// Returns a rule whose tickets may be written to a topic although their objects expire by age, and the retention
-    /// of those objects. The tickets may be the topic's own, or copies from another topic of this cluster.
+    /// Returns a rule whose tickets may be written to a topic although their objects expire by age,
+    /// and the retention of those objects. The tickets may be the topic's own, or copies from
+    /// another topic of this cluster.
     pub fn expiring_tickets(&self, topic: &str) -> Option<(&Rule, Duration)> {
         let claims = self.claim_rules()?;
         let rule = if claims.is_fallback(topic) {
@@ -31,7 +33,8 @@ impl Policy {
         Some((rule?, claims.retention()))
     }
 
-    /// Returns the lifetime of the tickets that are issued for a topic; `None` if no rule offloads or redeems it.
+    /// Returns the lifetime of the tickets that are issued for a topic; `None` if no rule offloads
+    /// or redeems it.
     pub fn ticket_lifetime(&self, topic: &str) -> Option<Lifetime> {
         let rules = self.ticket_rules(topic);
         let lifetimes = rules.iter().filter_map(|rule| rule.offload.as_ref());
@@ -45,9 +48,11 @@ impl Policy {
         rules.find(|rule| offloads_by_age(rule))
     }
 
-    /// Returns whether the configuration makes the tickets of `source` valid in `topic`, both in this cluster.
+    /// Returns whether the configuration makes the tickets of `source` valid in `topic`, both in
+    /// this cluster.
     pub fn trusts_copies(&self, source: &str, topic: &str) -> bool {
-        // The cluster's id is not known here. An empty one matches only the entries that name no cluster.
+        // The cluster's id is not known here. An empty one matches only the entries that name no
+        // cluster.
         let origin = Origin {
             cluster: String::new(),
             topic: source.to_owned(),
@@ -56,7 +61,8 @@ impl Policy {
             .is_some_and(|claims| claims.verifier.trusts("", topic, &origin))
     }
 
-    /// Like [`Policy::offloading_by_age`], but includes the topics whose tickets may be copied to this one.
+    /// Like [`Policy::offloading_by_age`], but includes the topics whose tickets may be copied to
+    /// this one.
     fn expiring_rule(&self, topic: &str) -> Option<&Rule> {
         self.offloading_by_age(topic)
             .or_else(|| self.expiring_copies(topic))
@@ -82,8 +88,8 @@ impl Policy {
         of_family().or_else(of_origin)
     }
 
-    /// Returns the rules that decide the lifetime of a topic's own tickets: those that offload it for some producer,
-    /// or else those that redeem it.
+    /// Returns the rules that decide the lifetime of a topic's own tickets: those that offload it
+    /// for some producer, or else those that redeem it.
     fn ticket_rules(&self, topic: &str) -> Vec<&Rule> {
         let own = self.own_ticket_rules(topic);
         if own.is_empty() {
@@ -129,8 +135,8 @@ fn filled_in<'a>(template: &str, name: &'a str) -> Option<&'a str> {
     name.strip_prefix(prefix)?.strip_suffix(suffix)
 }
 
-/// Returns the topics of this cluster whose tickets `origin` makes valid in `topic`. If the copy has a fixed name, only
-/// the topics that the entry names exactly are known.
+/// Returns the topics of this cluster whose tickets `origin` makes valid in `topic`. If the copy
+/// has a fixed name, only the topics that the entry names exactly are known.
 fn local_sources(origin: &TrustedOrigin, topic: &str) -> Vec<String> {
     if origin.cluster_id().is_some() || !origin.applies_to(topic) {
         return Vec::new();
@@ -157,7 +163,8 @@ mod tests {
     const AGE: &str = "action: offload";
     const REFERENCE: &str = "action: offload, offload: {lifetime: reference}";
 
-    /// Compiles a policy that has both a `store` and a `reference_store`, and resolves its families among `topics`.
+    /// Compiles a policy that has both a `store` and a `reference_store`, and resolves its families
+    /// among `topics`.
     fn policy(claim_check: &str, sections: &str, topics: &[&str]) -> Policy {
         let policy = crate::testing::policy(&format!(
             "claim_check:\n  store: file:///age\n  reference_store: file:///reference\n  \

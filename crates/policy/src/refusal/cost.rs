@@ -18,8 +18,8 @@ pub const PLACEHOLDER_CONDITION: &str =
 
 /// Returns whether to advise `action: divert` for a producer without sequence numbers.
 ///
-/// A diverted update leaves a compacted or internal topic with a stale value. Frameworks track what they have delivered:
-/// MirrorMaker 2, for example, would record wrong offsets.
+/// A diverted update leaves a compacted or internal topic with a stale value. Frameworks track what
+/// they have delivered: MirrorMaker 2, for example, would record wrong offsets.
 pub fn is_diverting_advisable(
     topic: &str,
     is_compacted: bool,
@@ -31,8 +31,8 @@ pub fn is_diverting_advisable(
         && side_topic(SIDE_TOPIC, topic).is_some()
 }
 
-/// Returns how many records fail with a refused batch, other than the first that is too large, if the client does not
-/// resend them.
+/// Returns how many records fail with a refused batch, other than the first that is too large, if
+/// the client does not resend them.
 pub fn collateral_records(violation: &Violation, facts: &BatchFacts) -> u64 {
     let records = u64::from(facts.records.max(0).unsigned_abs());
     match cause(facts, violation) {

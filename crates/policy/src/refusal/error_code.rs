@@ -7,11 +7,11 @@ use sizegate_protocol::vocabulary::{ErrorCode, Gate};
 ///
 /// `auto` means `MESSAGE_TOO_LARGE (10)`, with two exceptions:
 ///
-/// * A client whose split of the batch cannot help (`is_loop`) gets `INVALID_RECORD (87)`. It would resend the batch forever,
-///   or [notice the failure too late](crate::libraries::java).
-/// * The `codec` gate uses `POLICY_VIOLATION (44)`. The Java producer answers `MESSAGE_TOO_LARGE` by splitting the
-///   batch and resending pieces that are small enough to pass with any codec, so the application would never see the
-///   error.
+/// * A client whose split of the batch cannot help (`is_loop`) gets `INVALID_RECORD (87)`. It would
+///   resend the batch forever, or [notice the failure too late](crate::libraries::java).
+/// * The `codec` gate uses `POLICY_VIOLATION (44)`. The Java producer answers `MESSAGE_TOO_LARGE`
+///   by splitting the batch and resending pieces that are small enough to pass with any codec, so
+///   the application would never see the error.
 ///
 /// An unreadable batch always gets `INVALID_RECORD (87)`, whatever is configured.
 pub fn error_code(wanted: ErrorCode, gate: Gate, is_unreadable: bool, is_loop: bool) -> i16 {

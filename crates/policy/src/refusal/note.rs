@@ -35,7 +35,8 @@ pub enum RefusalNote {
     BatchFails(u64),
     /// The client splits the batch, but fails this many records behind the oversized one.
     LaterRecordsFail(u64),
-    /// The rule neither diverts nor offloads, so the message advises how to keep those records. Holds the action that would.
+    /// The rule neither diverts nor offloads, so the message advises how to keep those records.
+    /// Holds the action that would.
     Unprotected(Option<Action>),
     /// The Java client cannot split the batch, because its `batch.size` is above the limit.
     Unsplittable,
@@ -43,7 +44,8 @@ pub enum RefusalNote {
     EarlyFlush,
     /// The producer also fails the records that wait behind the batch.
     WaitingRecordsFail,
-    /// The idempotent producer can fail all later records. Holds whether to advise diverting with a placeholder.
+    /// The idempotent producer can fail all later records. Holds whether to advise diverting with a
+    /// placeholder.
     ProducerStops(bool),
     /// The batch has the record format from before Kafka 0.11.
     OldFormat,
@@ -80,7 +82,8 @@ pub enum RefusalNote {
     CodecGain(Codec, u64),
     /// The client reports this software name, which decides the syntax of its codec setting.
     Software(String),
-    /// The batch is transactional and its producer cannot deliver it, so the whole transaction fails.
+    /// The batch is transactional and its producer cannot deliver it, so the whole transaction
+    /// fails.
     TransactionFails,
 }
 
@@ -262,7 +265,8 @@ fn describe_diversion(records: u64, side_topic: &str, has_placeholders: bool) ->
     )
 }
 
-/// Advises how to keep the records that fail with a batch, the safest way first. `action` is the action that would help.
+/// Advises how to keep the records that fail with a batch, the safest way first. `action` is the
+/// action that would help.
 fn advise_protection(refusal: &RefusalBuilder<'_>, action: Option<Action>, message: &mut Message) {
     let limit = &refusal.violation.limit;
     if !refusal.is_record_at_fault() {

@@ -1,7 +1,7 @@
 //! Compares a refused batch with the limits other than the one that refused it.
 //!
-//! A batch is measured only as far as that is cheap. A limit is named if the smallest possible size exceeds it, and it counts as
-//! met only if the largest possible size does not.
+//! A batch is measured only as far as that is cheap. A limit is named if the smallest possible size
+//! exceeds it, and it counts as met only if the largest possible size does not.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_OVERHEAD_BYTES, RecordSizes};
 use sizegate_protocol::inspect::{RecordSummary, safe_alone_bytes};
@@ -84,7 +84,8 @@ impl OtherLimits {
         own.gate == Gate::Batch && facts.codec == Some(Codec::None) && !self.outlasts_compression
     }
 
-    /// Returns the sentence that names the exceeded limits, if there are any. The message has already named the limit `own`.
+    /// Returns the sentence that names the exceeded limits, if there are any. The message has
+    /// already named the limit `own`.
     pub(super) fn describe(&self, own: &Limit, message: &mut Message) -> Option<String> {
         let member_of = |limit: &Limit| match limit.source {
             LimitSource::Family => limit.name.clone(),
@@ -140,7 +141,8 @@ impl OtherLimits {
     }
 }
 
-/// Returns whether one change raises both limits. `sizegate align` raises the topics of all members.
+/// Returns whether one change raises both limits. `sizegate align` raises the topics of all
+/// members.
 fn is_same_setting(first: &Limit, second: &Limit) -> bool {
     let is_same_member_setting =
         first.member_limit.is_none() || first.headroom_bytes == second.headroom_bytes;
@@ -169,7 +171,8 @@ fn exceeded(
     found
 }
 
-/// Returns whether the batch exceeds a limit if all of its unknown sizes are as large as they can be.
+/// Returns whether the batch exceeds a limit if all of its unknown sizes are as large as they can
+/// be.
 fn may_exceed(policy: &TopicPolicy, limit: &Limit, facts: &BatchFacts) -> bool {
     let uncompressed_bytes = match (facts.codec, facts.uncompressed) {
         (_, Some(Size::Exact(bytes))) => bytes,
@@ -190,8 +193,8 @@ fn may_exceed(policy: &TopicPolicy, limit: &Limit, facts: &BatchFacts) -> bool {
     violations.next().is_some()
 }
 
-/// Returns whether sizegate would refuse the change that raises a batch limit far enough, because the family's members or a
-/// `topic_config` must be raised first.
+/// Returns whether sizegate would refuse the change that raises a batch limit far enough, because
+/// the family's members or a `topic_config` must be raised first.
 fn is_raise_refused(policy: &TopicPolicy, limits: &[Limit], violation: &Violation) -> bool {
     let batch_limits = limits.iter().filter(|limit| limit.gate == Gate::Batch);
     let (members, topic): (Vec<&Limit>, Vec<&Limit>) =

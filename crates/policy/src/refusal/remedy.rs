@@ -1,4 +1,5 @@
-//! Writes the remedy of a refusal message, using the setting names of the client's library and framework.
+//! Writes the remedy of a refusal message, using the setting names of the client's library and
+//! framework.
 
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::text::grouped;
@@ -93,7 +94,8 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
     }
 }
 
-/// Adds what the producer can do, and then either the one limit to raise or the reference to `explain`.
+/// Adds what the producer can do, and then either the one limit to raise or the reference to
+/// `explain`.
 pub(super) fn write_default(
     refusal: &RefusalBuilder<'_>,
     others: &OtherLimits,
@@ -205,7 +207,8 @@ fn for_one_limit(
     }
 }
 
-/// Returns the advice for a batch that exceeds several limits. Each of its options helps with all of them.
+/// Returns the advice for a batch that exceeds several limits. Each of its options helps with all
+/// of them.
 fn for_all_limits(
     refusal: &RefusalBuilder<'_>,
     facts: &BatchFacts,
@@ -342,7 +345,8 @@ fn codec_remedy(refusal: &RefusalBuilder<'_>, rule: &CodecRule) -> String {
     }
 }
 
-/// Says why offloading did not help a refused batch, and what would. Returns `false` if the reason is not known.
+/// Says why offloading did not help a refused batch, and what would. Returns `false` if the reason
+/// is not known.
 fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool {
     let violation = &refusal.violation;
     let notes = &refusal.notes;
@@ -399,7 +403,8 @@ fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool
     true
 }
 
-/// Returns `key` or `headers`, and the record, if that part keeps the record above its limit even with a ticket.
+/// Returns `key` or `headers`, and the record, if that part keeps the record above its limit even
+/// with a ticket.
 fn part_besides_value(
     violation: &Violation,
     facts: &BatchFacts,
@@ -421,7 +426,8 @@ fn part_besides_value(
     is_cause.then_some((part, record))
 }
 
-/// Returns the remedy for a batch of several records that is too large in total although its rule offloads.
+/// Returns the remedy for a batch of several records that is too large in total although its rule
+/// offloads.
 pub(super) fn for_small_records(
     violation: &Violation,
     facts: &BatchFacts,
@@ -436,8 +442,8 @@ pub(super) fn for_small_records(
     Some(rule.map_or_else(|| format!("{fewer}."), str::to_owned))
 }
 
-/// Returns the rule for raising a producer's limit, if a batch of several records shows that this limit is raised and
-/// sizes the batches.
+/// Returns the rule for raising a producer's limit, if a batch of several records shows that this
+/// limit is raised and sizes the batches.
 pub(super) fn raising_rule(
     violation: &Violation,
     facts: &BatchFacts,
@@ -450,7 +456,8 @@ pub(super) fn raising_rule(
     needs(situation).rule
 }
 
-/// Returns what a refusal shows about its producer, if it is about the total size of several records.
+/// Returns what a refusal shows about its producer, if it is about the total size of several
+/// records.
 fn situation_of(
     violation: &Violation,
     facts: &BatchFacts,

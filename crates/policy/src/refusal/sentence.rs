@@ -1,4 +1,5 @@
-//! Writes the first part of a refusal message: the size, the limit, the limit's source and the batch's content.
+//! Writes the first part of a refusal message: the size, the limit, the limit's source and the
+//! batch's content.
 
 use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::text::{counted, grouped};
@@ -58,7 +59,8 @@ fn describe_excess(
         grouped(limit.value),
         limit_origin(limit, message)
     );
-    // Decoding stops at the first byte above a batch's limit, so this bound says nothing about the excess.
+    // Decoding stops at the first byte above a batch's limit, so this bound says nothing about the
+    // excess.
     if over == Size::AtLeast(1) && violation.record.is_none() {
         return format!("{subject} exceeds {exceeded}, and measuring stopped there.");
     }
@@ -182,8 +184,8 @@ fn describe_content(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
     }
 }
 
-/// States the largest record's size if the violation does not. The violation names the first oversized record, and perhaps only
-/// its key or headers, but new limits must allow the largest.
+/// States the largest record's size if the violation does not. The violation names the first
+/// oversized record, and perhaps only its key or headers, but new limits must allow the largest.
 fn describe_largest(
     violation: &Violation,
     facts: &BatchFacts,
@@ -267,7 +269,8 @@ fn batch_phrase(facts: Option<&BatchFacts>) -> String {
     describe_batch(facts.map_or(0, |facts| facts.records))
 }
 
-/// Returns "the batch of 3 records" for the declared record count, or "the batch" if the count is not positive.
+/// Returns "the batch of 3 records" for the declared record count, or "the batch" if the count is
+/// not positive.
 pub fn describe_batch(records: i32) -> String {
     match records {
         n if n > 0 => format!(
@@ -289,7 +292,8 @@ fn record_phrase(violation: &Violation, facts: Option<&BatchFacts>) -> String {
     }
 }
 
-/// The name of the frame limit, and the reason of an undecodable batch, if sizegate lacks the memory to evaluate a request.
+/// The name of the frame limit, and the reason of an undecodable batch, if sizegate lacks the
+/// memory to evaluate a request.
 pub const MEMORY_LIMIT: &str = "memory.limit";
 
 /// Returns the phrase that follows a limit and names its source.

@@ -7,8 +7,8 @@ use sizegate_protocol::vocabulary::{
 use super::builder::RefusalBuilder;
 use super::truncated;
 
-/// Returns the fields of a refused batch or request. `details` are those that its sentences have added. The topic's name is
-/// always whole, and other names have at most `max_name_bytes`.
+/// Returns the fields of a refused batch or request. `details` are those that its sentences have
+/// added. The topic's name is always whole, and other names have at most `max_name_bytes`.
 pub(super) fn tail(
     refusal: &RefusalBuilder<'_>,
     details: &Fields,

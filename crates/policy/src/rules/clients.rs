@@ -1,7 +1,7 @@
 //! Matches clients against the `clients` and `redeem` settings of the rules.
 //!
-//! Matching runs only if some rule names clients, and only when the proxy learns something new about a client, never
-//! per request.
+//! Matching runs only if some rule names clients, and only when the proxy learns something new
+//! about a client, never per request.
 
 use regex::RegexSet;
 use sizegate_config::{Clients, NamePattern, Redeem, Rule};
@@ -19,7 +19,8 @@ pub struct Client<'a> {
 
 /// The rules whose `clients` setting matches one client. Topics are matched separately.
 ///
-/// The default value represents an unidentified client, to which only rules without `clients` apply.
+/// The default value represents an unidentified client, to which only rules without `clients`
+/// apply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClientRules {
     /// Whether the rule's `clients` setting matches, by rule index. A missing entry means no match.
@@ -33,7 +34,8 @@ pub struct ClientRules {
 pub(crate) struct ClientMatchers {
     /// The `clients` matchers, by rule index; `None` if the rule applies to every client.
     rules: Vec<Option<Matcher>>,
-    /// The `redeem` matchers, by rule index; `None` if the rule redeems for every client or for none.
+    /// The `redeem` matchers, by rule index; `None` if the rule redeems for every client or for
+    /// none.
     redeem: Vec<Option<Matcher>>,
     /// Whether any rule names clients. Precomputed, because it is read for every request.
     names_clients: bool,
@@ -136,7 +138,8 @@ impl Matcher {
     }
 }
 
-/// Returns the regular expression for a principal. Kafka's ACLs write `User:bob` for the name `bob`, so that prefix is optional.
+/// Returns the regular expression for a principal. Kafka's ACLs write `User:bob` for the name
+/// `bob`, so that prefix is optional.
 fn principal_regex(pattern: &NamePattern) -> String {
     ["(?:", "^", "|"]
         .iter()

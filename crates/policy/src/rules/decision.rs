@@ -1,4 +1,5 @@
-//! Decides on a measured batch: which limits its sizes exceed, and whether offloading or diverting can help.
+//! Decides on a measured batch: which limits its sizes exceed, and whether offloading or diverting
+//! can help.
 //!
 //! Invariant: the proxy and `explain` both call these functions, and neither has a copy of them.
 
@@ -11,7 +12,8 @@ use crate::rules::{LearnedBatchLimit, TopicPolicy};
 use crate::violation::{BatchFacts, Violation};
 
 impl TopicPolicy {
-    /// Checks a batch's wire size. `own` is the topic's limit at the broker, and `tightest` also covers its family.
+    /// Checks a batch's wire size. `own` is the topic's limit at the broker, and `tightest` also
+    /// covers its family.
     #[inline]
     pub fn judge_wire(
         &self,
@@ -31,8 +33,8 @@ impl TopicPolicy {
         })
     }
 
-    /// Returns the violations of `limits`, in their order, by a batch and by one of its records. A limit whose size is not known
-    /// is skipped. The sizes may be lower bounds.
+    /// Returns the violations of `limits`, in their order, by a batch and by one of its records. A
+    /// limit whose size is not known is skipped. The sizes may be lower bounds.
     pub fn violations<'a>(
         &self,
         limits: impl IntoIterator<Item = &'a Limit>,
@@ -63,7 +65,8 @@ impl TopicPolicy {
                 Gate::Record | Gate::Estimate | Gate::Key | Gate::Value | Gate::Headers => {
                     (Size::Exact(sizes.at(limit.gate)?), record)
                 }
-                // Only compressing a record shows its own wire size, and the other gates do not measure a batch.
+                // Only compressing a record shows its own wire size, and the other gates do not
+                // measure a batch.
                 Gate::Batch | Gate::Codec | Gate::Frame | Gate::Config => return None,
             };
             (size.bytes() > limit.value).then_some(Violation {
@@ -108,7 +111,8 @@ impl TopicPolicy {
         self.action != Action::Observe && self.may_offload(violation)
     }
 
-    /// Returns whether enforcing diverts records from a batch whose first violation is this one, unless its producer prevents it.
+    /// Returns whether enforcing diverts records from a batch whose first violation is this one,
+    /// unless its producer prevents it.
     pub fn diverts(&self, violation: &Violation) -> bool {
         self.side_topic.is_some()
             && violation.unreadable.is_none()

@@ -58,7 +58,8 @@ impl TopicMatcher {
         })
     }
 
-    /// Returns the indices of the rules that match a topic, regardless of the client, in no particular order.
+    /// Returns the indices of the rules that match a topic, regardless of the client, in no
+    /// particular order.
     pub(super) fn matching(&self, topic: &str) -> Vec<usize> {
         let topic = policy_name(topic);
         let exact = self.exact.get(topic).into_iter().flatten().copied();
@@ -74,7 +75,8 @@ impl TopicMatcher {
     }
 }
 
-/// Describes patterns that are valid, but too large together. `globset` and `regex` have the same limit.
+/// Describes patterns that are valid, but too large together. `globset` and `regex` have the same
+/// limit.
 fn too_large(count: usize, kind: &str) -> String {
     format!(
         "rules: the {} in `topics` exceed the limit of 10 MiB when compiled. Use fewer patterns, or exact names",

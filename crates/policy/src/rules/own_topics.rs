@@ -1,6 +1,7 @@
 //! Keeps sizegate's own fallback and side topics out of families.
 //!
-//! Their names extend the name of another topic, so a pattern such as `{main}-retry*` matches them by accident.
+//! Their names extend the name of another topic, so a pattern such as `{main}-retry*` matches them
+//! by accident.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use super::Policy;
 use super::template::TopicTemplate;
 
 impl Policy {
-    /// Groups topics into families, in which a fallback or side topic takes part only if it is named without wildcards.
+    /// Groups topics into families, in which a fallback or side topic takes part only if it is
+    /// named without wildcards.
     pub(super) fn families_among(&self, topics: &[&Arc<str>]) -> Families {
         // A member inherits its side topic, so it takes the families to recognise those.
         let all = self.family_config.among(topics.iter().copied());
@@ -32,7 +34,8 @@ impl Policy {
         self.is_own(topic, self.families())
     }
 
-    /// Returns whether a topic is a fallback topic, or the side topic of a topic that a rule diverts.
+    /// Returns whether a topic is a fallback topic, or the side topic of a topic that a rule
+    /// diverts.
     fn is_own(&self, topic: &str, families: &Families) -> bool {
         let diverts_with = |origin: &str, template: &str| {
             let mut rules = self

@@ -1,7 +1,7 @@
 //! Names the scratch topics of `sizegate probe`.
 //!
-//! `probe --like TOPIC` needs the running proxy to treat its scratch topic like `TOPIC`, even where a rule names that
-//! topic exactly. The scratch topic therefore carries the other name in its own:
+//! `probe --like TOPIC` needs the running proxy to treat its scratch topic like `TOPIC`, even where
+//! a rule names that topic exactly. The scratch topic therefore carries the other name in its own:
 //! `sizegate-probe-1a2b3c4d-like-orders.eu`.
 
 use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
@@ -11,14 +11,16 @@ const LIKE: &str = "-like-";
 /// The number of hexadecimal digits that make a name unique.
 const ID_DIGITS: usize = 8;
 
-/// Returns the name of a scratch topic, or `None` if `model` is too long to be part of a topic name.
+/// Returns the name of a scratch topic, or `None` if `model` is too long to be part of a topic
+/// name.
 pub fn scratch_topic(id: u32, model: Option<&str>) -> Option<String> {
     let like = model.map_or_default(|model| format!("{LIKE}{model}"));
     let name = format!("{PREFIX}{id:0ID_DIGITS$x}{like}");
     (name.len() <= MAX_TOPIC_NAME_BYTES).then_some(name)
 }
 
-/// Returns the name under which the policy knows `topic`: the model of a scratch topic, otherwise its own.
+/// Returns the name under which the policy knows `topic`: the model of a scratch topic, otherwise
+/// its own.
 pub(crate) fn policy_name(topic: &str) -> &str {
     let model = || {
         let (id, rest) = topic.strip_prefix(PREFIX)?.split_at_checked(ID_DIGITS)?;

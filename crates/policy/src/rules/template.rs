@@ -28,7 +28,8 @@ impl TopicTemplate {
         name.strip_prefix(before)?.strip_suffix(after)
     }
 
-    /// Returns whether a topic's records must stay unchanged, because it is internal to Kafka or the template names it.
+    /// Returns whether a topic's records must stay unchanged, because it is internal to Kafka or
+    /// the template names it.
     pub(super) fn is_exempt(&self, topic: &str) -> bool {
         topic.starts_with("__") || self.matches(topic)
     }

@@ -5,17 +5,19 @@ use std::time::Duration;
 
 use super::{Retention, TopicSettings};
 
-/// The state of a topic's settings. It has no default, so that a failed lookup never counts as a safe answer.
+/// The state of a topic's settings. It has no default, so that a failed lookup never counts as a
+/// safe answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SettingsLookup {
     /// A broker has listed the settings.
     Known(Arc<TopicSettings>),
-    /// Retrying will not help: the error is not retriable, the topic is hidden, or no login is configured. It holds
-    /// the settings from an earlier answer, if there was one.
+    /// Retrying will not help: the error is not retriable, the topic is hidden, or no login is
+    /// configured. It holds the settings from an earlier answer, if there was one.
     Denied(Option<Arc<TopicSettings>>),
     /// No broker has listed or denied the settings yet.
     Unread,
-    /// There is no topic to ask about: it does not exist, or a prediction is made without a cluster.
+    /// There is no topic to ask about: it does not exist, or a prediction is made without a
+    /// cluster.
     Absent,
 }
 
@@ -54,7 +56,8 @@ impl SettingsLookup {
         self.retention().is_some_and(|it| it.outlives(kept))
     }
 
-    /// Returns whether the topic's records are known not to outlive objects whose retention is `kept`.
+    /// Returns whether the topic's records are known not to outlive objects whose retention is
+    /// `kept`.
     pub(crate) fn is_covered_by(&self, kept: Duration) -> bool {
         match self {
             Self::Known(it) => it.retention.time_limit().is_some() && !it.retention.outlives(kept),

@@ -15,7 +15,8 @@ pub struct Retention {
     pub segment_ms: Option<Setting<i64>>,
     /// `cleanup.policy`
     pub cleanup: Option<Setting<Cleanup>>,
-    /// Whether `message.timestamp.type` is `LogAppendTime`, so that retention ignores the producer's timestamps.
+    /// Whether `message.timestamp.type` is `LogAppendTime`, so that retention ignores the
+    /// producer's timestamps.
     pub uses_append_time: Option<Setting<bool>>,
 }
 
@@ -75,7 +76,8 @@ impl Retention {
         ))
     }
 
-    /// Compares the retention with that of the topic's objects, for consumers that are up to `lag` behind; `None` if unknown.
+    /// Compares the retention with that of the topic's objects, for consumers that are up to `lag`
+    /// behind; `None` if unknown.
     pub fn requirement(&self, lag: Duration, objects: Duration) -> Option<RetentionRequirement> {
         let max_age = match self.longest()? {
             MaxRecordAge::AtMost(time) => Some(time),
@@ -84,7 +86,8 @@ impl Retention {
         Some(RetentionRequirement::new(max_age, lag, objects))
     }
 
-    /// Returns a lower bound on how long a record can remain, or `None` for forever. An unknown setting counts as zero.
+    /// Returns a lower bound on how long a record can remain, or `None` for forever. An unknown
+    /// setting counts as zero.
     pub(crate) fn min_age(&self) -> Option<Duration> {
         let cleanup = self.cleanup.as_ref().map(Setting::value);
         if cleanup.is_some_and(|it| !it.deletes || it.compacts) {

@@ -6,7 +6,8 @@ use super::change::{
     ConfigChange, ConfigValue, GovernedKey, KnownConfigs, ValueAfterChange, value_after_change,
 };
 
-/// Returns whether the cluster's configs must be read before `change` can be checked against `governed`.
+/// Returns whether the cluster's configs must be read before `change` can be checked against
+/// `governed`.
 pub fn needs_cluster_configs(change: &ConfigChange, governed: &TopicConfig) -> bool {
     let is_bound = |key: &&GovernedKey| bound_of(governed, **key).is_some();
     let mut bound = GovernedKey::ALL.iter().filter(is_bound);
@@ -110,8 +111,8 @@ fn fault(bound: Bound<'_>, value: &ConfigValue) -> Option<BreachKind> {
         (Bound::Size(Bounds { max: Some(max), .. }), ConfigValue::Bytes(bytes)) if *bytes > max => {
             Some(BreachKind::Above(max))
         }
-        // Java parses the digits of every script, and a config provider substitutes `${…}`. Any other non-numeric value
-        // is left for the broker to refuse.
+        // Java parses the digits of every script, and a config provider substitutes `${…}`. Any
+        // other non-numeric value is left for the broker to refuse.
         (Bound::Size(_), ConfigValue::Word(word)) => {
             let is_non_ascii_digit = |c: char| !c.is_ascii() && c.is_numeric();
             (word.chars().any(is_non_ascii_digit) || word.contains("${"))

@@ -1,4 +1,5 @@
-//! Models a request that sets configs, and computes the values that would be in force afterwards as the broker does.
+//! Models a request that sets configs, and computes the values that would be in force afterwards as
+//! the broker does.
 
 use std::sync::Arc;
 
@@ -70,7 +71,8 @@ pub enum ConfigValue {
 }
 
 impl ConfigValue {
-    /// Parses a value as the broker does (`ConfigDef.parseType`): it is trimmed, and a number may have either sign.
+    /// Parses a value as the broker does (`ConfigDef.parseType`): it is trimmed, and a number may
+    /// have either sign.
     pub(crate) fn read(key: GovernedKey, text: &str) -> Self {
         let trimmed = java_trim(text);
         if key == GovernedKey::CompressionType {
@@ -78,20 +80,22 @@ impl ConfigValue {
         }
         match trimmed.parse::<i32>().map(u64::try_from) {
             Ok(Ok(bytes)) => Self::Bytes(bytes),
-            // The broker does not check the range of `internal.segment.bytes`, and a segment of negative size accepts
-            // no batch.
+            // The broker does not check the range of `internal.segment.bytes`, and a segment of
+            // negative size accepts no batch.
             Ok(Err(_)) if key == GovernedKey::SegmentBytes => Self::Bytes(0),
             Ok(Err(_)) | Err(_) => Self::Word(text.to_owned()),
         }
     }
 }
 
-/// Trims like Java's `String.trim`, which removes control characters but no whitespace outside ASCII.
+/// Trims like Java's `String.trim`, which removes control characters but no whitespace outside
+/// ASCII.
 fn java_trim(text: &str) -> &str {
     text.trim_matches(|c: char| c <= ' ')
 }
 
-/// Rewrites a value so that Rust parses it as the broker does: trimmed, with the digits of every script in ASCII.
+/// Rewrites a value so that Rust parses it as the broker does: trimmed, with the digits of every
+/// script in ASCII.
 pub fn normalized(text: &str) -> String {
     java_trim(text).chars().map(ascii_digit).collect()
 }
@@ -112,7 +116,8 @@ pub struct KnownValue {
     pub now: Option<ConfigValue>,
     /// Whether the value is an override, which a deletion would remove.
     pub is_override: bool,
-    /// The values that apply without an override, one per broker because brokers may differ; empty if unknown.
+    /// The values that apply without an override, one per broker because brokers may differ; empty
+    /// if unknown.
     pub inherited: Vec<ConfigValue>,
 }
 
@@ -146,7 +151,8 @@ pub(crate) enum ValueAfterChange {
     Kept,
 }
 
-/// Returns the value of `key` after `change`. If the request mentions a config twice, the last operation wins.
+/// Returns the value of `key` after `change`. If the request mentions a config twice, the last
+/// operation wins.
 pub(crate) fn value_after_change(
     change: &ConfigChange,
     key: GovernedKey,

@@ -1,4 +1,5 @@
-//! Builds the refusal messages of the `config` gate. The family and retention checks share the prefix and the tail.
+//! Builds the refusal messages of the `config` gate. The family and retention checks share the
+//! prefix and the tail.
 
 use std::sync::Arc;
 
@@ -77,7 +78,8 @@ pub(crate) struct TailFields<'a> {
     pub(crate) extra: Fields,
 }
 
-/// Adds the start of the message, such as `sizegate refused the configs of orders: `, followed by `problem`.
+/// Adds the start of the message, such as `sizegate refused the configs of orders: `, followed by
+/// `problem`.
 pub(crate) fn state_violation(
     message: &mut Message,
     enforcement: Enforcement,
@@ -97,7 +99,8 @@ pub(crate) fn state_violation(
     );
 }
 
-/// Renders `message` with its tail and builds the refusal, including the numbers for the log and the admin API.
+/// Renders `message` with its tail and builds the refusal, including the numbers for the log and
+/// the admin API.
 pub(crate) fn finish_refusal(
     id: String,
     change: &ConfigChange,

@@ -1,4 +1,5 @@
-//! Determines why a batch is too large. A refusal's sentence and remedy both use this, so they always agree.
+//! Determines why a batch is too large. A refusal's sentence and remedy both use this, so they
+//! always agree.
 
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
 use sizegate_protocol::inspect::RecordSummary;
@@ -49,8 +50,8 @@ pub(crate) fn is_inflated_by_codec(facts: &BatchFacts, limit: &Limit) -> bool {
         && matches!(facts.uncompressed, Some(Size::Exact(bytes)) if bytes <= limit.value)
 }
 
-/// Returns whether the size minus this record's headers is within the limit. For a compressed batch, the headers' share
-/// of the wire size is unknown.
+/// Returns whether the size minus this record's headers is within the limit. For a compressed
+/// batch, the headers' share of the wire size is unknown.
 pub(crate) fn fits_without_headers(record: RecordSummary, violation: &Violation) -> bool {
     let bytes = violation.size.bytes();
     record.headers_bytes > 0

@@ -1,7 +1,8 @@
-//! The checksum of a magic 2 batch: CRC-32C from the attributes to the end of the batch (`DefaultRecordBatch`).
+//! The checksum of a magic 2 batch: CRC-32C from the attributes to the end of the batch
+//! (`DefaultRecordBatch`).
 //!
-//! The base offset, length and leader epoch precede the attributes and are not covered, so that a broker can change
-//! them.
+//! The base offset, length and leader epoch precede the attributes and are not covered, so that a
+//! broker can change them.
 
 use super::BatchHeader;
 use crate::wire::record_batch::ATTRIBUTES_AT;
@@ -27,8 +28,8 @@ impl Checksum {
     }
 }
 
-/// Returns whether the batch passes the broker's CRC check (`DefaultRecordBatch.isValid`). `batch` must start with the
-/// bytes that `header` was read from.
+/// Returns whether the batch passes the broker's CRC check (`DefaultRecordBatch.isValid`). `batch`
+/// must start with the bytes that `header` was read from.
 pub fn is_crc_valid(header: &BatchHeader, batch: &[u8]) -> bool {
     let end = usize::try_from(header.wire_bytes()).unwrap_or(usize::MAX);
     batch

@@ -1,7 +1,8 @@
 //! Iterators over the byte ranges of records and record headers that are entirely in memory.
 //!
-//! The rules are those of a consumer (`DefaultRecord.readFrom(ByteBuffer)`): a record's fields must add up to its
-//! declared length, and nothing may follow the last record. Every returned range is within the input.
+//! The rules are those of a consumer (`DefaultRecord.readFrom(ByteBuffer)`): a record's fields must
+//! add up to its declared length, and nothing may follow the last record. Every returned range is
+//! within the input.
 
 use std::ops::Range;
 
@@ -171,8 +172,9 @@ impl Iterator for Headers<'_> {
     }
 }
 
-/// Returns whether a control batch is an abort marker. A control record's key is its version and its type, where 0 is
-/// ABORT (`ControlRecordType`). A marker is alone in its batch and never compressed.
+/// Returns whether a control batch is an abort marker. A control record's key is its version and
+/// its type, where 0 is ABORT (`ControlRecordType`). A marker is alone in its batch and never
+/// compressed.
 pub fn is_abort_marker(batch: &[u8]) -> bool {
     let records = batch.get(super::BATCH_HEADER_BYTES..).unwrap_or_default();
     let first = RecordCursor::new(records, 1).next();

@@ -1,8 +1,9 @@
-//! Parsers for the payload of Produce versions 0–2, which Kafka accepts up to 3.9: a set of magic 0 or 1 messages, or a
-//! sequence of batches.
+//! Parsers for the payload of Produce versions 0–2, which Kafka accepts up to 3.9: a set of magic 0
+//! or 1 messages, or a sequence of batches.
 //!
-//! Each message counts as a batch of its own (`AbstractLegacyRecordBatch`). A compressed message wraps other messages,
-//! one level deep. The offset, size and magic are at the same positions as in a magic 2 batch.
+//! Each message counts as a batch of its own (`AbstractLegacyRecordBatch`). A compressed message
+//! wraps other messages, one level deep. The offset, size and magic are at the same positions as in
+//! a magic 2 batch.
 
 use std::ops::ControlFlow;
 
@@ -29,7 +30,8 @@ pub struct Message<'a> {
     pub crc: u32,
     /// The attributes. Bits 0–2 are the codec.
     pub attributes: i16,
-    /// The whole entry, including its offset and size. The broker compares its length with `max.message.bytes`.
+    /// The whole entry, including its offset and size. The broker compares its length with
+    /// `max.message.bytes`.
     pub bytes: &'a [u8],
 }
 
@@ -44,7 +46,8 @@ impl<'a> Message<'a> {
         self.bytes.get(CRC_START..).unwrap_or_default()
     }
 
-    /// Returns the sizes of the message itself, without decompressing it, or `None` if its key extends past its end.
+    /// Returns the sizes of the message itself, without decompressing it, or `None` if its key
+    /// extends past its end.
     pub(crate) fn sizes(&self) -> Option<RecordSizes> {
         let bytes = self.wire_bytes();
         Some(sizes(self.bytes, bytes)?.at(bytes))
@@ -65,8 +68,8 @@ impl<'a> Message<'a> {
 /// (`ByteBufferLogInputStream.nextBatch`), which stores the messages before it.
 ///
 /// # Errors
-/// Yields an error and ends if a size or magic is invalid. The broker rejects the whole set for that reason, regardless
-/// of its size.
+/// Yields an error and ends if a size or magic is invalid. The broker rejects the whole set for
+/// that reason, regardless of its size.
 pub fn messages(set: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Malformed>> {
     let mut rest = set;
     std::iter::from_fn(move || {
@@ -126,9 +129,11 @@ pub fn largest_message(set: &[u8]) -> Result<(Message<'_>, u32), Malformed> {
     }
 }
 
-/// Measures the single batch to which a broker converts a set (`LogValidator.convertAndAssignOffsetsNonCompressed`).
+/// Measures the single batch to which a broker converts a set
+/// (`LogValidator.convertAndAssignOffsetsNonCompressed`).
 ///
-/// Returns `None` if an entry is compressed, malformed or already a batch, because the result cannot be predicted then.
+/// Returns `None` if an entry is compressed, malformed or already a batch, because the result
+/// cannot be predicted then.
 pub fn as_one_batch(set: &[u8]) -> Option<RewrittenBatch> {
     let mut batch = RewrittenBatch::default();
     for message in messages(set) {
@@ -151,8 +156,8 @@ struct MessageHead {
 }
 
 impl MessageHead {
-    /// Returns the sizes of the first `bytes` bytes of the message. For these formats, the Java producer's estimate is
-    /// the message's own size.
+    /// Returns the sizes of the first `bytes` bytes of the message. For these formats, the Java
+    /// producer's estimate is the message's own size.
     fn at(self, bytes: u64) -> RecordSizes {
         let body_bytes = bytes.saturating_sub(self.head_bytes);
         let key_bytes = self.key_bytes.min(body_bytes);
@@ -168,7 +173,8 @@ impl MessageHead {
     }
 }
 
-/// Parses the first [`HEAD_BYTES`] of a message of `length` bytes. Returns `None` if its key extends past its end.
+/// Parses the first [`HEAD_BYTES`] of a message of `length` bytes. Returns `None` if its key
+/// extends past its end.
 fn sizes(front: &[u8], length: u64) -> Option<MessageHead> {
     let r = &mut Reader::new(front);
     r.take(CRC_START, "front").ok()?;
@@ -188,11 +194,12 @@ fn sizes(front: &[u8], length: u64) -> Option<MessageHead> {
     })
 }
 
-/// A streaming parser for the messages inside a compressed message. It accepts a decoder's output in chunks of any
-/// size.
+/// A streaming parser for the messages inside a compressed message. It accepts a decoder's output
+/// in chunks of any size.
 ///
-/// The rules are Kafka's (`AbstractLegacyRecordBatch.DeepRecordsIterator`): the messages end where the input does, a
-/// truncated last message is ignored, and each message must be uncompressed and have the wrapper's magic.
+/// The rules are Kafka's (`AbstractLegacyRecordBatch.DeepRecordsIterator`): the messages end where
+/// the input does, a truncated last message is ignored, and each message must be uncompressed and
+/// have the wrapper's magic.
 #[derive(Debug)]
 pub(crate) struct MessageStream {
     magic: i8,

@@ -1,4 +1,5 @@
-//! The prefix common to all batch and message formats: offset, length and magic are always at the same positions.
+//! The prefix common to all batch and message formats: offset, length and magic are always at the
+//! same positions.
 
 use crate::wire::record_batch::{BATCH_LENGTH_AT, LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_LENGTH};
 use crate::wire::{Malformed, MalformedReason};
@@ -17,7 +18,8 @@ pub enum BatchPrefix {
     },
     /// The length or magic is invalid.
     Broken(Malformed),
-    /// The length overflows a Java `int`. The broker does not expect this and fails the whole request.
+    /// The length overflows a Java `int`. The broker does not expect this and fails the whole
+    /// request.
     Overflowing,
 }
 

@@ -1,8 +1,9 @@
 //! A streaming parser for records that a decoder produces in chunks.
 //!
-//! The rules are those of the broker for a compressed batch (`DefaultRecord.readPartiallyFrom(InputStream)`): the
-//! fields, not the declared record length, determine where a record ends. Records are never buffered. Only a few
-//! counters are kept between chunks.
+//! The rules are those of the broker for a compressed batch
+//! (`DefaultRecord.readPartiallyFrom(InputStream)`): the fields, not the declared record length,
+//! determine where a record ends. Records are never buffered. Only a few counters are kept between
+//! chunks.
 
 use std::ops::ControlFlow;
 
@@ -72,7 +73,8 @@ impl RecordStream {
         self.complete == self.declared
     }
 
-    /// Returns the sizes received so far of the current record. Each is a lower bound on the final size.
+    /// Returns the sizes received so far of the current record. Each is a lower bound on the final
+    /// size.
     pub fn partial(&self) -> RecordSizes {
         let mut seen = self.current;
         let missing = u64::from(self.to_skip);
@@ -88,15 +90,16 @@ impl RecordStream {
         seen
     }
 
-    /// Returns the sizes of the current record, counting the current field at its declared length, or `None` between
-    /// records.
+    /// Returns the sizes of the current record, counting the current field at its declared length,
+    /// or `None` between records.
     pub(crate) fn begun(&self) -> Option<RecordSizes> {
         let mut begun = self.current;
         begun.record_bytes = begun.record_bytes.saturating_add(self.to_skip.into());
         (begun.record_bytes > 0 && !self.is_complete()).then_some(begun)
     }
 
-    /// Parses the next chunk and calls `visit` for each record that ends in it, until `visit` breaks.
+    /// Parses the next chunk and calls `visit` for each record that ends in it, until `visit`
+    /// breaks.
     pub fn feed(
         &mut self,
         mut piece: &[u8],
@@ -119,10 +122,11 @@ impl RecordStream {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Handles a point at which Kafka's reader sees a spurious end of data, such as an empty lz4 block.
+    /// Handles a point at which Kafka's reader sees a spurious end of data, such as an empty lz4
+    /// block.
     ///
-    /// Inside a key, value or header, Kafka retries the read. Anywhere else it mistakes the end marker, −1, for the
-    /// byte 0xFF. Call this only while records are missing.
+    /// Inside a key, value or header, Kafka retries the read. Anywhere else it mistakes the end
+    /// marker, −1, for the byte 0xFF. Call this only while records are missing.
     pub fn feed_false_end(&mut self) -> Result<(), RecordError> {
         if self.to_skip == 0 {
             // This cannot end a record, because 0xFF has the continuation bit set.
@@ -140,7 +144,8 @@ impl RecordStream {
         }
     }
 
-    /// Reads a record that is entirely within `piece` (the fast path). Otherwise consumes nothing and returns `None`.
+    /// Reads a record that is entirely within `piece` (the fast path). Otherwise consumes nothing
+    /// and returns `None`.
     #[inline(always)]
     fn read_whole(&self, piece: &mut &[u8]) -> Result<Option<RecordSizes>, RecordError> {
         let mut rest = *piece;
@@ -160,7 +165,8 @@ impl RecordStream {
         }
     }
 
-    /// Reads field by field until `piece` is exhausted (the slow path). Breaks at the end of a record.
+    /// Reads field by field until `piece` is exhausted (the slow path). Breaks at the end of a
+    /// record.
     fn read_part(&mut self, piece: &mut &[u8]) -> Result<ControlFlow<()>, RecordError> {
         loop {
             if self.to_skip > 0 {
@@ -190,7 +196,8 @@ impl RecordStream {
         self.current.record_bytes = self.current.record_bytes.saturating_add(skipped as u64);
     }
 
-    /// Consumes one byte of a field that is parsed rather than skipped. Breaks at the end of a record.
+    /// Consumes one byte of a field that is parsed rather than skipped. Breaks at the end of a
+    /// record.
     fn read_byte(&mut self, byte: u8) -> Result<ControlFlow<()>, RecordError> {
         match self.field {
             RecordField::Attributes => self.field = RecordField::TimestampDelta,

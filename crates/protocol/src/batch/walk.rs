@@ -1,7 +1,7 @@
 //! A parser for uncompressed records that are entirely in memory.
 //!
-//! The rules are Kafka's for an uncompressed batch (`DefaultRecord.readFrom(ByteBuffer)`): each record's fields must
-//! add up to its declared length, and nothing may follow the last record.
+//! The rules are Kafka's for an uncompressed batch (`DefaultRecord.readFrom(ByteBuffer)`): each
+//! record's fields must add up to its declared length, and nothing may follow the last record.
 
 use std::ops::ControlFlow;
 
@@ -11,8 +11,8 @@ use super::{RecordError, RecordSizes};
 
 /// Parses `count` records and passes the sizes of each to `visit`, in order, until `visit` breaks.
 ///
-/// `Ok(Continue)` means that all records were visited and nothing follows them. After an error, the records before the
-/// faulty one have been visited.
+/// `Ok(Continue)` means that all records were visited and nothing follows them. After an error, the
+/// records before the faulty one have been visited.
 pub fn walk_records(
     records: &[u8],
     count: u32,
@@ -43,7 +43,8 @@ pub fn walk_records(
     }
 }
 
-/// The positions of a record's fields, each as the number of input bytes remaining at the start of the field.
+/// The positions of a record's fields, each as the number of input bytes remaining at the start of
+/// the field.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FieldPositions {
     pub(super) key_length: usize,
@@ -59,8 +60,8 @@ pub(super) struct FieldPositions {
 
 /// Parses the fields after a record's length. The caller sets `record_bytes`.
 ///
-/// Fields that extend past `bytes` cause [`RecordError::Truncated`]. The positions are a by-product and cost nothing
-/// for callers that need only the sizes.
+/// Fields that extend past `bytes` cause [`RecordError::Truncated`]. The positions are a by-product
+/// and cost nothing for callers that need only the sizes.
 #[inline(always)]
 pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, FieldPositions), RecordError> {
     skip(bytes, 1)?;
@@ -83,7 +84,8 @@ pub(super) fn read_fields(bytes: &mut &[u8]) -> Result<(RecordSizes, FieldPositi
         0 => 0,
         _ => read_headers(bytes, headers, &mut is_canonical)?,
     };
-    // If every length has its shortest encoding, the estimate counts exactly the bytes that were read.
+    // If every length has its shortest encoding, the estimate counts exactly the bytes that were
+    // read.
     let fields_bytes = if is_canonical {
         estimated.len().saturating_sub(bytes.len()) as u64
     } else {
@@ -132,8 +134,8 @@ fn read_headers(
     Ok(total)
 }
 
-/// Returns the size of the key, value and headers with every length in its shortest encoding, as Java counts them.
-/// `fields` has already been parsed once.
+/// Returns the size of the key, value and headers with every length in its shortest encoding, as
+/// Java counts them. `fields` has already been parsed once.
 #[cold]
 fn canonical_bytes(mut fields: &[u8]) -> Result<u64, RecordError> {
     let bytes = &mut fields;
@@ -159,7 +161,8 @@ fn skip(bytes: &mut &[u8], n: usize) -> Result<(), RecordError> {
     Ok(())
 }
 
-/// Skips a nullable field of this length and returns its size. As in Kafka, any negative length means null.
+/// Skips a nullable field of this length and returns its size. As in Kafka, any negative length
+/// means null.
 #[inline(always)]
 pub(super) fn skip_nullable(bytes: &mut &[u8], length: i32) -> Result<u64, RecordError> {
     if length <= 0 {
@@ -170,8 +173,8 @@ pub(super) fn skip_nullable(bytes: &mut &[u8], length: i32) -> Result<u64, Recor
     Ok(u64::from(n))
 }
 
-/// Reads a length or count. Clears `is_canonical` if the varint is longer than two bytes, is longer than necessary, or
-/// encodes a negative number other than −1.
+/// Reads a length or count. Clears `is_canonical` if the varint is longer than two bytes, is longer
+/// than necessary, or encodes a negative number other than −1.
 #[inline(always)]
 fn length(bytes: &mut &[u8], is_canonical: &mut bool) -> Result<i32, RecordError> {
     match *bytes {

@@ -1,4 +1,5 @@
-//! Limits the memory and the work of a series of decodes, so that the caller can repeat them with more.
+//! Limits the memory and the work of a series of decodes, so that the caller can repeat them with
+//! more.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,8 +12,8 @@ pub struct DecodeAllowance {
     cancelled: Option<Arc<AtomicBool>>,
 }
 
-/// The reason why decodes were given up. Their results, and those of all later decodes under the same allowance, are
-/// meaningless.
+/// The reason why decodes were given up. Their results, and those of all later decodes under the
+/// same allowance, are meaningless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shortage {
     /// A decode needs this much memory.

@@ -2,14 +2,15 @@
 //!
 //! A bound is a proof only if Kafka's reader enforces it:
 //!
-//! * Snappy and zstd declare sizes that their decoders verify, so a payload that decodes at all has exactly that size.
-//!   `zstd.rs` describes an exception.
+//! * Snappy and zstd declare sizes that their decoders verify, so a payload that decodes at all has
+//!   exactly that size. `zstd.rs` describes an exception.
 //! * An lz4 or zstd block cannot exceed the maximum that its headers allow.
 //! * Deflate cannot exceed its maximum compression ratio.
 //!
-//! The gzip size field is not a bound, although Kafka verifies it. Kafka ignores bytes after a member, so the last four
-//! bytes of a payload need not belong to one, and only inflating everything before them can tell. The lz4 content size
-//! is not a bound either, because Kafka never verifies it.
+//! The gzip size field is not a bound, although Kafka verifies it. Kafka ignores bytes after a
+//! member, so the last four bytes of a payload need not belong to one, and only inflating
+//! everything before them can tell. The lz4 content size is not a bound either, because Kafka never
+//! verifies it.
 
 use super::{DecodeError, Input, gzip, lz4, snappy, zstd};
 use crate::vocabulary::Codec;
@@ -26,8 +27,8 @@ pub struct UpperBound {
     pub is_exact: bool,
 }
 
-/// Returns the bound that follows from the payload's headers alone, or `None` if they are invalid and a decode is
-/// needed.
+/// Returns the bound that follows from the payload's headers alone, or `None` if they are invalid
+/// and a decode is needed.
 pub fn upper_bound(codec: Codec, payload: &[u8]) -> Option<UpperBound> {
     match codec {
         Codec::None => Some(UpperBound {
@@ -48,11 +49,11 @@ pub fn upper_bound(codec: Codec, payload: &[u8]) -> Option<UpperBound> {
     }
 }
 
-/// Estimates the decompressed size from the payload's headers, to decide where to decode it. Returns `u64::MAX` if they
-/// are invalid.
+/// Estimates the decompressed size from the payload's headers, to decide where to decode it.
+/// Returns `u64::MAX` if they are invalid.
 ///
-/// The real size can exceed the estimate in two cases: by up to 4 MiB in the last block of an lz4 frame, and by any
-/// amount if a gzip payload is not exactly one valid member.
+/// The real size can exceed the estimate in two cases: by up to 4 MiB in the last block of an lz4
+/// frame, and by any amount if a gzip payload is not exactly one valid member.
 pub fn expected_bytes(codec: Codec, payload: &[u8]) -> u64 {
     let expected = match codec {
         // Empty deflate blocks take time without producing output, so the input counts too.
@@ -65,7 +66,8 @@ pub fn expected_bytes(codec: Codec, payload: &[u8]) -> u64 {
     expected.unwrap_or(u64::MAX)
 }
 
-/// Counts every block but the last at its maximum. Go clients declare blocks of 4 MiB even for the smallest batch.
+/// Counts every block but the last at its maximum. Go clients declare blocks of 4 MiB even for the
+/// smallest batch.
 fn expected_lz4_bytes(payload: &[u8]) -> Result<u64, DecodeError> {
     let input = &mut Input::new(payload);
     let frame = lz4::FrameHeader::read(input, false)?;
@@ -83,17 +85,18 @@ fn expected_lz4_bytes(payload: &[u8]) -> Result<u64, DecodeError> {
     Ok(expected)
 }
 
-/// Returns a tighter bound by adding up lz4 tokens or by inflating gzip. Neither verifies a checksum, so a payload that
-/// cannot be decoded may still have a bound.
+/// Returns a tighter bound by adding up lz4 tokens or by inflating gzip. Neither verifies a
+/// checksum, so a payload that cannot be decoded may still have a bound.
 ///
-/// Returns `None` if the codec has no scan, the scan fails or the size exceeds `ceiling`. The cost grows with the
-/// payload: see [`scan_cost_bytes`].
+/// Returns `None` if the codec has no scan, the scan fails or the size exceeds `ceiling`. The cost
+/// grows with the payload: see [`scan_cost_bytes`].
 pub fn scanned_bound(codec: Codec, payload: &[u8], ceiling: u64) -> Option<UpperBound> {
     let (bound, _) = scan(codec, payload, ceiling, u64::MAX);
     bound
 }
 
-/// Like [`scanned_bound`], at a cost of at most `budget_bytes`. Also returns an upper bound on the cost.
+/// Like [`scanned_bound`], at a cost of at most `budget_bytes`. Also returns an upper bound on the
+/// cost.
 pub(crate) fn scan(
     codec: Codec,
     payload: &[u8],
@@ -112,7 +115,8 @@ pub(crate) fn scan(
     }
 }
 
-/// Returns the cost of a scan, as the output size of a gzip decode that takes equally long; 0 if the codec has no scan.
+/// Returns the cost of a scan, as the output size of a gzip decode that takes equally long; 0 if
+/// the codec has no scan.
 pub(crate) const fn scan_cost_bytes(codec: Codec, payload: &[u8]) -> u64 {
     match codec {
         Codec::Gzip => gzip::declared_bytes(payload),

@@ -1,6 +1,7 @@
 //! The memory that all decoders share: one output buffer and zstd's context.
 //!
-//! Invariant: together they use at most the allowed bytes. One is freed if the other needs its memory.
+//! Invariant: together they use at most the allowed bytes. One is freed if the other needs its
+//! memory.
 
 use super::{CHUNK_BYTES, Interrupt, MAX_WHOLE_BYTES, Shortage, zstd};
 
@@ -59,7 +60,8 @@ impl Buffers {
             if length.saturating_add(self.zstd_bytes()) > self.max_bytes {
                 self.zstd = None;
             }
-            // Unlike `resize`, this neither copies the old content nor touches the pages of a large buffer.
+            // Unlike `resize`, this neither copies the old content nor touches the pages of a large
+            // buffer.
             self.output = Vec::new();
             self.output = vec![0; length];
         }

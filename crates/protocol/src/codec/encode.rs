@@ -1,7 +1,8 @@
-//! Streaming compression of a batch's records, with the formats and default levels of Kafka's clients.
+//! Streaming compression of a batch's records, with the formats and default levels of Kafka's
+//! clients.
 //!
-//! A spliced batch keeps its codec. Otherwise the other records in the batch would lose their compression and might not
-//! fit.
+//! A spliced batch keeps its codec. Otherwise the other records in the batch would lose their
+//! compression and might not fit.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -61,8 +62,8 @@ impl Encoding {
     }
 }
 
-/// A failure of the compression library. Output goes to memory, so the only expected cause is input that is too large
-/// for the format.
+/// A failure of the compression library. Output goes to memory, so the only expected cause is input
+/// that is too large for the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncodeError;
 
@@ -132,8 +133,9 @@ impl Encoder {
         }))
     }
 
-    /// Creates an encoder for exactly `input_bytes`. A zstd frame then states its content size, without which librdkafka
-    /// must guess the size of its buffer and kafka-python limits it to 1 MiB.
+    /// Creates an encoder for exactly `input_bytes`. A zstd frame then states its content size,
+    /// without which librdkafka must guess the size of its buffer and kafka-python limits it to
+    /// 1 MiB.
     ///
     /// # Errors
     /// Fails if the library cannot allocate its context.

@@ -1,7 +1,8 @@
-//! Estimates from a sample how much a codec would shrink a payload. Producers are advised to compress large batches
-//! only if that helps, which it does not for images, for example.
+//! Estimates from a sample how much a codec would shrink a payload. Producers are advised to
+//! compress large batches only if that helps, which it does not for images, for example.
 //!
-//! Invariant: at most [`SAMPLE_BYTES`] are compressed and at most as many decompressed, whatever the payload.
+//! Invariant: at most [`SAMPLE_BYTES`] are compressed and at most as many decompressed, whatever
+//! the payload.
 
 use std::io::Write as _;
 use std::ops::ControlFlow;
@@ -9,15 +10,16 @@ use std::ops::ControlFlow;
 use super::{DecodeSink, Decoders};
 use crate::vocabulary::Codec;
 
-/// The size of a sample. Compressing it takes tens of microseconds with lz4 or snappy, and about 100 µs with zstd.
+/// The size of a sample. Compressing it takes tens of microseconds with lz4 or snappy, and about
+/// 100 µs with zstd.
 const SAMPLE_BYTES: usize = 32 * 1024;
 
-/// The number of slices that are sampled from an uncompressed payload. The start alone could be a text header before an
-/// image.
+/// The number of slices that are sampled from an uncompressed payload. The start alone could be a
+/// text header before an image.
 const SLICES: usize = 4;
 
-/// Returns the percentage that the codec `with` saves on a sample of `payload`, or 0 if it saves nothing. Returns
-/// `None` if the payload cannot be decoded or `with` is [`Codec::None`].
+/// Returns the percentage that the codec `with` saves on a sample of `payload`, or 0 if it saves
+/// nothing. Returns `None` if the payload cannot be decoded or `with` is [`Codec::None`].
 pub fn gain_percent(
     payload: &[u8],
     codec: Codec,
@@ -120,7 +122,8 @@ mod tests {
 
     #[test]
     fn samples_are_spread_across_an_uncompressed_payload() {
-        // The first quarter is text and the rest is noise. A sample of the start alone would shrink to almost nothing.
+        // The first quarter is text and the rest is noise. A sample of the start alone would shrink
+        // to almost nothing.
         let mut payload = vec![b' '; 100_000];
         payload.extend(noise(300_000));
         let gain = gain_percent(&payload, Codec::None, Codec::Lz4, &mut Decoders::default());

@@ -1,11 +1,13 @@
-//! A gzip decoder that behaves like `java.util.zip.GZIPInputStream`. It reads consecutive members and verifies the
-//! checksum and size of each. Bytes after a member are ignored unless they are a valid header.
+//! A gzip decoder that behaves like `java.util.zip.GZIPInputStream`. It reads consecutive members
+//! and verifies the checksum and size of each. Bytes after a member are ignored unless they are a
+//! valid header.
 //!
-//! Every client library writes exactly one member, which libdeflate decodes in one call. zlib streams any other payload
-//! and determines the error in a broken one.
+//! Every client library writes exactly one member, which libdeflate decodes in one call. zlib
+//! streams any other payload and determines the error in a broken one.
 //!
-//! Unlike zlib, libdeflate tolerates the reserved symbols and unassigned codewords of RFC 1951, section 3.2.6 and 3.2.7.
-//! A member that uses them and still has the right checksum is measured like any other, and the broker rejects it.
+//! Unlike zlib, libdeflate tolerates the reserved symbols and unassigned codewords of RFC 1951,
+//! section 3.2.6 and 3.2.7. A member that uses them and still has the right checksum is measured
+//! like any other, and the broker rejects it.
 
 use flate2::{Decompress, FlushDecompress, Status};
 use libdeflater::{Crc, Decompressor};
@@ -16,11 +18,12 @@ use super::{
     LimitedOutput, UpperBound,
 };
 
-/// The maximum compression ratio: a match of 258 bytes takes at least one bit for its length and one for its distance.
+/// The maximum compression ratio: a match of 258 bytes takes at least one bit for its length and
+/// one for its distance.
 const MAX_RATIO: u64 = 1032;
 
-/// Damage precedes the point at which it is detected, so a scan also counts the last 512 bytes before that point at the
-/// maximum ratio.
+/// Damage precedes the point at which it is detected, so a scan also counts the last 512 bytes
+/// before that point at the maximum ratio.
 const DAMAGE_MARGIN_BYTES: u64 = 512 * MAX_RATIO;
 
 /// The largest distance of a match (RFC 1951, section 2).
@@ -67,8 +70,9 @@ impl Inflater {
             if (input.u32_le()?, input.u32_le()?) != (crc, size) {
                 return Err(DecodeError::ChecksumMismatch.into());
             }
-            // Whether Kafka continues with the next member depends on its JVM and on where this member ends in an 8 KiB
-            // buffer. The sink stops if it has all its records, and otherwise needs the next member.
+            // Whether Kafka continues with the next member depends on its JVM and on where this
+            // member ends in an 8 KiB buffer. The sink stops if it has all its records, and
+            // otherwise needs the next member.
             sink.seam()?;
             if read_header(input).is_err() {
                 return Ok(());
@@ -77,7 +81,8 @@ impl Inflater {
     }
 }
 
-/// Returns the size that the payload's last four bytes declare. It is untrusted, because they need not be a trailer.
+/// Returns the size that the payload's last four bytes declare. It is untrusted, because they need
+/// not be a trailer.
 pub(super) const fn declared_bytes(payload: &[u8]) -> u64 {
     match payload.last_chunk() {
         Some(size) => u32::from_le_bytes(*size) as u64,
@@ -90,11 +95,11 @@ pub(super) const fn max_output_bytes(compressed: &[u8]) -> u64 {
     (compressed.len() as u64).saturating_mul(MAX_RATIO)
 }
 
-/// Returns the declared size if a first member of that size must end where the payload ends. `body` is everything after
-/// the first header.
+/// Returns the declared size if a first member of that size must end where the payload ends. `body`
+/// is everything after the first header.
 ///
-/// `libdeflater` does not report where a member ends, but it verifies the size in the member's trailer. If those four
-/// bytes occur only at the end of the payload, nothing follows the member.
+/// `libdeflater` does not report where a member ends, but it verifies the size in the member's
+/// trailer. If those four bytes occur only at the end of the payload, nothing follows the member.
 fn only_member_bytes(body: &[u8]) -> Option<usize> {
     let (before, size) = body.split_last_chunk::<4>()?;
     let bytes = u32::from_le_bytes(*size);
@@ -103,8 +108,8 @@ fn only_member_bytes(body: &[u8]) -> Option<usize> {
     is_only.then_some(bytes as usize)
 }
 
-/// Streams one member's compressed blocks into `sink`, with a `stream` that was just reset. Returns the checksum and size
-/// that its trailer must have.
+/// Streams one member's compressed blocks into `sink`, with a `stream` that was just reset. Returns
+/// the checksum and size that its trailer must have.
 fn inflate<O: DecodeSink>(
     stream: &mut Decompress,
     input: &mut Input<'_>,
@@ -134,8 +139,9 @@ fn inflate<O: DecodeSink>(
     }
 }
 
-/// Bounds the decompressed size by inflating up to `max_bytes`, without verifying checksums or distances. Input that
-/// cannot be read counts at the maximum ratio. Returns `None` if the output or the declared size exceeds `max_bytes`.
+/// Bounds the decompressed size by inflating up to `max_bytes`, without verifying checksums or
+/// distances. Input that cannot be read counts at the maximum ratio. Returns `None` if the output
+/// or the declared size exceeds `max_bytes`.
 pub(super) fn scan(payload: &[u8], max_bytes: u64) -> Option<UpperBound> {
     if declared_bytes(payload) > max_bytes {
         return None;

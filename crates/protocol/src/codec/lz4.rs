@@ -1,7 +1,8 @@
-//! An lz4 decoder that behaves like Kafka's `Lz4BlockInputStream`. It reads one frame of independent blocks.
+//! An lz4 decoder that behaves like Kafka's `Lz4BlockInputStream`. It reads one frame of
+//! independent blocks.
 //!
-//! Block checksums are verified. The content size, the content checksum and any bytes after the end mark are ignored.
-//! Linked blocks and dictionaries are rejected.
+//! Block checksums are verified. The content size, the content checksum and any bytes after the end
+//! mark are ignored. Linked blocks and dictionaries are rejected.
 
 use std::sync::LazyLock;
 
@@ -12,8 +13,8 @@ use super::{Buffers, DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, S
 const MAGIC: u32 = 0x184d_2204;
 const VERSION: u8 = 1;
 const STORED: u32 = 0x8000_0000;
-/// The maximum compression ratio. The shortest sequence is a token and an offset, and each further input byte adds at
-/// most 255 output bytes.
+/// The maximum compression ratio. The shortest sequence is a token and an offset, and each further
+/// input byte adds at most 255 output bytes.
 pub(super) const MAX_RATIO: u64 = 255;
 /// The largest block size that a frame can declare.
 pub(crate) const MAX_BLOCK_BYTES: usize = 4 * 1024 * 1024;
@@ -129,8 +130,8 @@ pub(super) fn decode<O: DecodeSink>(
     Ok(())
 }
 
-/// Decodes a block into a buffer that grows only if the block does not fit. Go clients declare blocks of 4 MiB even for the
-/// smallest batch.
+/// Decodes a block into a buffer that grows only if the block does not fit. Go clients declare
+/// blocks of 4 MiB even for the smallest batch.
 fn decode_within<'a, O: DecodeSink>(
     block: &[u8],
     max_block_bytes: usize,
@@ -164,14 +165,16 @@ fn decode_within<'a, O: DecodeSink>(
     }
 }
 
-/// Decodes a block with liblz4, which is twice as fast as `lz4_flex` but differs in the blocks that it accepts. The verdict
-/// is that of `lz4_flex`: a match may end close to the end of its block, and its offset may not be 0.
+/// Decodes a block with liblz4, which is twice as fast as `lz4_flex` but differs in the blocks that
+/// it accepts. The verdict is that of `lz4_flex`: a match may end close to the end of its block,
+/// and its offset may not be 0.
 fn decode_block(block: &[u8], space: &mut [u8]) -> Result<usize, DecodeError> {
     let space_bytes = i32::try_from(space.len()).unwrap_or(i32::MAX);
     let Ok(produced) = lz4::block::decompress_to_buffer(block, Some(space_bytes), space) else {
         return lz4_flex::block::decompress_into(block, space).map_err(|_| DecodeError::Corrupt);
     };
-    // liblz4 decodes a match with offset 0 as at least four zero bytes, and searching for them is cheaper than a scan.
+    // liblz4 decodes a match with offset 0 as at least four zero bytes, and searching for them is
+    // cheaper than a scan.
     let decoded = space.get(..produced).unwrap_or_default();
     if FOUR_ZEROS.find(decoded).is_some() {
         validate_offsets(block)?;
@@ -196,8 +199,8 @@ fn validate_offsets(block: &[u8]) -> Result<(), DecodeError> {
     }
 }
 
-/// Returns the decoded size of a compressed block by adding up its tokens, assuming that the block decodes. Stops early
-/// once the size exceeds `ceiling`.
+/// Returns the decoded size of a compressed block by adding up its tokens, assuming that the block
+/// decodes. Stops early once the size exceeds `ceiling`.
 pub(super) fn scan_block(block: &[u8], ceiling: u64) -> Result<u64, DecodeError> {
     let input = &mut Input::new(block);
     let mut total = 0u64;

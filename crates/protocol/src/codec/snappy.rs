@@ -1,9 +1,10 @@
-//! A snappy decoder that behaves like snappy-java's `SnappyInputStream`. It reads xerial chunks, possibly with repeated
-//! headers between them, or one raw block if the payload does not start with the xerial magic.
+//! A snappy decoder that behaves like snappy-java's `SnappyInputStream`. It reads xerial chunks,
+//! possibly with repeated headers between them, or one raw block if the payload does not start with
+//! the xerial magic.
 //!
-//! A block of up to 8 MiB is decoded in one piece, and a larger one through a sliding window. The format lets a copy
-//! refer back to the first byte of its block. In practice, encoders refer back between 64 KiB (Google's) and 4 MiB
-//! (klauspost/s2, used by franz-go and sarama).
+//! A block of up to 8 MiB is decoded in one piece, and a larger one through a sliding window. The
+//! format lets a copy refer back to the first byte of its block. In practice, encoders refer back
+//! between 64 KiB (Google's) and 4 MiB (klauspost/s2, used by franz-go and sarama).
 
 use super::{Buffers, DecodeError, DecodeSink, Input, Interrupt, LimitedOutput, UpperBound};
 
@@ -15,8 +16,8 @@ const XERIAL_HEADER_BYTES: usize = 16;
 /// `SnappyInputStream.MAX_CHUNK_SIZE`
 const MAX_CHUNK_BYTES: u32 = 512 * 1024 * 1024;
 
-/// The approximate size of the chunks that the sink receives. A block up to this size is decoded in one piece even if it
-/// exceeds the output limit.
+/// The approximate size of the chunks that the sink receives. A block up to this size is decoded in
+/// one piece even if it exceeds the output limit.
 const CHUNK_BYTES: usize = 1024 * 1024;
 /// The maximum back-reference distance, equal to the maximum zstd window.
 const MAX_OFFSET_BYTES: usize = 128 * 1024 * 1024;
@@ -57,8 +58,8 @@ struct Blocks<'a> {
 /// The next part of a payload.
 enum Part<'a> {
     Block(&'a [u8]),
-    /// A header in which only the first half of the xerial magic is correct. Java skips it, but reports the end of the
-    /// data if it has nothing else to return.
+    /// A header in which only the first half of the xerial magic is correct. Java skips it, but
+    /// reports the end of the data if it has nothing else to return.
     BrokenHeader,
     End,
 }
@@ -114,7 +115,8 @@ impl<'a> Blocks<'a> {
     }
 }
 
-/// Reads a block's declared size: a varint of at most 32 bits that must not exceed the maximum size of a Java array.
+/// Reads a block's declared size: a varint of at most 32 bits that must not exceed the maximum size
+/// of a Java array.
 fn read_preamble(input: &mut Input<'_>) -> Result<u32, DecodeError> {
     let mut value = 0u32;
     for shift in [0u32, 7, 14, 21, 28] {
@@ -171,8 +173,8 @@ fn read_long_literal<'a>(input: &mut Input<'a>, upper: usize) -> Result<&'a [u8]
     input.take((u32::from_le_bytes(word) as usize).saturating_add(1))
 }
 
-/// Returns the largest copy offset in a block, reading only the tags. Fails if the block would not decode to its
-/// declared size.
+/// Returns the largest copy offset in a block, reading only the tags. Fails if the block would not
+/// decode to its declared size.
 fn max_copy_offset(mut input: Input<'_>, declared: usize) -> Result<usize, DecodeError> {
     let mut produced = 0usize;
     let mut max_offset = 0usize;

@@ -1,6 +1,6 @@
-//! A zstd decoder that behaves like zstd-jni's `ZstdInputStreamNoFinalizer`. It reads consecutive frames, including
-//! skippable ones. Any other bytes after a frame are an error. So is a truncated frame, except as in
-//! [`kafka_accepts_truncation`].
+//! A zstd decoder that behaves like zstd-jni's `ZstdInputStreamNoFinalizer`. It reads consecutive
+//! frames, including skippable ones. Any other bytes after a frame are an error. So is a truncated
+//! frame, except as in [`kafka_accepts_truncation`].
 
 use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
@@ -10,12 +10,14 @@ use super::{
 };
 use crate::vocabulary::Codec;
 
-/// The base 2 logarithm of the maximum window. This is the library's default (`ZSTD_WINDOWLOG_LIMIT_DEFAULT`), which
-/// Kafka keeps, so a lower limit would reject batches that brokers accept. The library touches window memory only as
-/// output fills it, so even a declared window of 128 MiB costs no more than the decode's output limit.
+/// The base 2 logarithm of the maximum window. This is the library's default
+/// (`ZSTD_WINDOWLOG_LIMIT_DEFAULT`), which Kafka keeps, so a lower limit would reject batches that
+/// brokers accept. The library touches window memory only as output fills it, so even a declared
+/// window of 128 MiB costs no more than the decode's output limit.
 const MAX_WINDOW_LOG: u32 = 27;
 
-/// The largest context that is kept for reuse. Real clients use windows of at most 8 MiB (kafka-go, levels up to 19).
+/// The largest context that is kept for reuse. Real clients use windows of at most 8 MiB (kafka-go,
+/// levels up to 19).
 const MAX_RETAINED_BYTES: usize = 9 * 1024 * 1024;
 
 const MAGIC: u32 = 0xfd2f_b528;
@@ -24,8 +26,8 @@ const MAX_BLOCK_BYTES: u64 = 128 * 1024;
 /// The size of zstd-jni's reads (`ZSTD_DStreamInSize`).
 const READ_BYTES: usize = 128 * 1024 + 3;
 
-/// The memory that a context uses in addition to the output in its window: its tables, one block of input, and the blocks
-/// that it decodes ahead of the output.
+/// The memory that a context uses in addition to the output in its window: its tables, one block of
+/// input, and the blocks that it decodes ahead of the output.
 const CONTEXT_BYTES: usize = 640 * 1024;
 
 /// The library's reusable context.
@@ -41,7 +43,8 @@ impl Context {
         self.bytes_after(0)
     }
 
-    /// Returns the memory that the context will have touched when a frame has produced `output_bytes`.
+    /// Returns the memory that the context will have touched when a frame has produced
+    /// `output_bytes`.
     fn bytes_after(&self, output_bytes: usize) -> usize {
         let filled_bytes = self.filled_bytes.max(output_bytes);
         self.library
@@ -128,8 +131,8 @@ fn decode_frames<O: DecodeSink>(
     }
 }
 
-/// Returns whether zstd-jni accepts the end of the input despite a truncated frame. It reads in chunks, and its "frame
-/// complete" flag stays set until the next read.
+/// Returns whether zstd-jni accepts the end of the input despite a truncated frame. It reads in
+/// chunks, and its "frame complete" flag stays set until the next read.
 const fn kafka_accepts_truncation(payload_bytes: usize, last_frame_end: usize) -> bool {
     let last_byte = payload_bytes.saturating_sub(1);
     let last_read = last_byte.saturating_sub(last_byte % READ_BYTES);
@@ -149,7 +152,8 @@ fn library_error(code: usize) -> DecodeError {
     }
 }
 
-/// Returns the memory that decoding a zstd payload with this beginning can take (RFC 8878, section 3.1.1.1).
+/// Returns the memory that decoding a zstd payload with this beginning can take (RFC 8878, section
+/// 3.1.1.1).
 pub fn declared_window_bytes(start: &[u8]) -> Option<u64> {
     let [descriptor, window] = *start.strip_prefix(&MAGIC.to_le_bytes())?.first_chunk()?;
     let window_bytes = if descriptor & 0x20 == 0 {
@@ -167,8 +171,8 @@ pub fn declared_window_bytes(start: &[u8]) -> Option<u64> {
 
 /// The bounds on a frame's decoded size that follow from its frame and block headers.
 pub(super) struct FrameBound {
-    /// The declared content size, if it can be trusted. The library rejects a frame that decodes to another size, but
-    /// only after decoding all of it, and not if its last block is empty.
+    /// The declared content size, if it can be trusted. The library rejects a frame that decodes to
+    /// another size, but only after decoding all of it, and not if its last block is empty.
     pub(super) content_bytes: Option<u64>,
     /// The maximum that the blocks can hold.
     pub(super) blocks_at_most: u64,
@@ -226,8 +230,8 @@ struct Blocks {
 }
 
 impl Blocks {
-    /// Returns whether the declared size can be trusted: it is exact if the frame decodes, and otherwise a broker finds
-    /// the mismatch without decoding much more.
+    /// Returns whether the declared size can be trusted: it is exact if the frame decodes, and
+    /// otherwise a broker finds the mismatch without decoding much more.
     fn is_credible(&self, content_bytes: u64) -> bool {
         let credible = content_bytes
             .saturating_mul(16)

@@ -1,7 +1,8 @@
-//! Measures records as one-record batches in their batch's codec. A retry or dead letter is such a batch.
+//! Measures records as one-record batches in their batch's codec. A retry or dead letter is such a
+//! batch.
 //!
-//! Only a record that could exceed the limit is compressed, and a batch is streamed, so memory does not depend on its
-//! decompressed size.
+//! Only a record that could exceed the limit is compressed, and a batch is streamed, so memory does
+//! not depend on its decompressed size.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +18,8 @@ const CODEC_FRAMING_BYTES: u64 = 128;
 /// The amount of a record that is compressed before the output is compared with the limit again.
 const STEP_BYTES: usize = 128 * 1024;
 
-/// Returns the largest record whose one-record batch is certain to be within `limit_bytes`, whatever its content.
+/// Returns the largest record whose one-record batch is certain to be within `limit_bytes`,
+/// whatever its content.
 pub const fn safe_alone_bytes(limit_bytes: u64, codec: Codec) -> u64 {
     let payload_bytes = limit_bytes.saturating_sub(HEADER_BYTES);
     match codec {
@@ -27,15 +29,16 @@ pub const fn safe_alone_bytes(limit_bytes: u64, codec: Codec) -> u64 {
     }
 }
 
-/// Returns the wire size of a batch that holds only this encoded record. Measuring stops well above `limit_bytes`.
+/// Returns the wire size of a batch that holds only this encoded record. Measuring stops well above
+/// `limit_bytes`.
 pub fn size_alone(record: &[u8], codec: Codec, limit_bytes: u64) -> Size {
     let mut meter = Meter::new(codec, record.len() as u64, limit_bytes);
     let _ = meter.add(record);
     meter.finish()
 }
 
-/// Finds the first record of a magic 2 batch whose one-record batch exceeds `limit_bytes`. A batch that cannot be parsed
-/// has no such record, because the broker rejects it.
+/// Finds the first record of a magic 2 batch whose one-record batch exceeds `limit_bytes`. A batch
+/// that cannot be parsed has no such record, because the broker rejects it.
 pub fn inspect_alone(
     header: &BatchHeader,
     batch: &[u8],
@@ -123,7 +126,8 @@ impl Meter {
     }
 }
 
-/// A decoder sink that splits its input into records, and measures those that could exceed the limit.
+/// A decoder sink that splits its input into records, and measures those that could exceed the
+/// limit.
 struct Splitter {
     stream: RecordStream,
     codec: Codec,

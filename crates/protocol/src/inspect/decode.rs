@@ -37,7 +37,8 @@ impl CompressedBatch<'_> {
             |bound: &UpperBound| resolved.are_far(uncompressed(bound.at_most), bound.is_exact);
         let mut bound = upper_bound(self.codec, self.payload)
             .filter(|bound| resolved.admits(uncompressed(bound.at_most)));
-        // Only an lz4 scan is cheaper than a decode, and only without per-record limits is it sure to be conclusive.
+        // Only an lz4 scan is cheaper than a decode, and only without per-record limits is it sure
+        // to be conclusive.
         let scans_first = self.codec == Codec::Lz4 && !resolved.limits_records;
         let mut scanned_bytes = 0;
         if scans_first && !is_unlimited && !bound.as_ref().is_some_and(is_far) {
@@ -57,7 +58,8 @@ impl CompressedBatch<'_> {
         }
         let decoded = self.decode(effort.less(scanned_bytes), scratch, observer);
         let proven = match decoded.finding {
-            // A broken batch that is too small to exceed a limit is left to the broker, whatever its codec.
+            // A broken batch that is too small to exceed a limit is left to the broker, whatever
+            // its codec.
             InspectVerdict::Undecodable(_) if proven.is_none() && !scans_first => {
                 (bound, scanned_bytes) = self.scan(effort);
                 self.proven_by(bound)
@@ -93,7 +95,8 @@ impl CompressedBatch<'_> {
         (bound.filter(is_within), cost)
     }
 
-    /// Returns the inspection that follows from a bound within all limits, or from the absence of limits.
+    /// Returns the inspection that follows from a bound within all limits, or from the absence of
+    /// limits.
     fn proven_by(&self, bound: Option<UpperBound>) -> Option<Inspection> {
         let is_unlimited = self.resolved.admits(u64::MAX);
         let proof = if is_unlimited {
@@ -186,8 +189,8 @@ struct RecordSink<'a> {
 impl DecodeSink for RecordSink<'_> {
     fn piece(&mut self, bytes: &[u8]) -> ControlFlow<()> {
         let _ = self.observer.piece(bytes);
-        // Only a check of all gates reads past the first byte above the batch's limit. It must name the same first
-        // violation as a check that stops there.
+        // Only a check of all gates reads past the first byte above the batch's limit. It must name
+        // the same first violation as a check that stops there.
         let last_bytes = self
             .resolved
             .uncompressed
@@ -239,7 +242,8 @@ impl RecordSink<'_> {
         }
     }
 
-    /// Returns the uncompressed size so far, as received or as the broker rewrites it, whichever is larger.
+    /// Returns the uncompressed size so far, as received or as the broker rewrites it, whichever is
+    /// larger.
     fn size_bytes(&self) -> u64 {
         uncompressed(self.decoded).max(self.tally.rewritten_bytes())
     }
@@ -254,7 +258,8 @@ impl RecordSink<'_> {
         }
     }
 
-    /// Returns the largest record seen. The current, incomplete record counts with its declared lengths.
+    /// Returns the largest record seen. The current, incomplete record counts with its declared
+    /// lengths.
     fn seen(&self) -> Option<RecordSummary> {
         let largest = self.tally.largest;
         let stream = self.stream.as_ref().ok();

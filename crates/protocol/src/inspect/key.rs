@@ -1,4 +1,5 @@
-//! Extracts the key of one record, so that a refusal can identify the record (`refusals.record_key`).
+//! Extracts the key of one record, so that a refusal can identify the record
+//! (`refusals.record_key`).
 
 use std::ops::ControlFlow;
 
@@ -11,13 +12,15 @@ use crate::wire::Reader;
 /// The maximum size of a key that is extracted.
 const MAX_KEY_BYTES: usize = 64 * 1024;
 
-/// The maximum size of the fields before the key: length, attributes, timestamp delta, offset delta and key length.
+/// The maximum size of the fields before the key: length, attributes, timestamp delta, offset delta
+/// and key length.
 const MAX_HEAD_BYTES: usize = 5 + 1 + 10 + 5 + 5;
 
 /// The maximum that is decompressed in search of the record.
 const MAX_DECODED_BYTES: u64 = 64 << 20;
 
-/// Returns the key of the record at `index`, or `None` if it is null, malformed or too expensive to reach.
+/// Returns the key of the record at `index`, or `None` if it is null, malformed or too expensive to
+/// reach.
 pub fn key_of(
     header: &BatchHeader,
     batch: &[u8],
@@ -55,7 +58,8 @@ pub fn key_of(
 struct KeySink {
     stream: RecordStream,
     index: u32,
-    /// The position of the record in the decoded output. It is final once all earlier records are complete.
+    /// The position of the record in the decoded output. It is final once all earlier records are
+    /// complete.
     begins_at: u64,
     /// The total size of the previous chunks.
     consumed_bytes: u64,

@@ -9,8 +9,8 @@ use crate::vocabulary::{Gate, Size};
 /// The `ratio` gate applies only to batches above this uncompressed size.
 pub const RATIO_THRESHOLD_BYTES: u64 = 1024 * 1024;
 
-/// The maximum that is decoded beyond a batch's size limit to find violations of the record gates. This bounds the cost
-/// of a decompression bomb.
+/// The maximum that is decoded beyond a batch's size limit to find violations of the record gates.
+/// This bounds the cost of a decompression bomb.
 const MAX_OVERSHOOT_BYTES: u64 = 64 * 1024 * 1024;
 
 impl ContentLimits {
@@ -110,8 +110,9 @@ impl ResolvedLimits {
             && records_bytes.saturating_add(record_growth) <= self.safe_record_bytes
     }
 
-    /// Returns whether no batch of up to `at_most` uncompressed bytes can be near a limit. If `is_exact` is set, the
-    /// batch's own size is already known, so only the per-record limits are considered.
+    /// Returns whether no batch of up to `at_most` uncompressed bytes can be near a limit. If
+    /// `is_exact` is set, the batch's own size is already known, so only the per-record limits are
+    /// considered.
     #[inline]
     pub(super) fn are_far(&self, at_most: u64, is_exact: bool) -> bool {
         let (total_growth, record_growth) = self.growth;
@@ -121,8 +122,8 @@ impl ResolvedLimits {
             && records_bytes.saturating_add(record_growth) <= self.far_record_bytes
     }
 
-    /// Returns whether the size of an uncompressed batch is conclusive: the batch is within all limits, and no record
-    /// can be near one.
+    /// Returns whether the size of an uncompressed batch is conclusive: the batch is within all
+    /// limits, and no record can be near one.
     #[inline]
     pub(super) fn are_decided_by_header(&self, uncompressed: u64) -> bool {
         self.batch_violation(Size::Exact(uncompressed)).is_none()
@@ -130,7 +131,8 @@ impl ResolvedLimits {
             && self.are_far(uncompressed, true)
     }
 
-    /// Like [`Self::are_far`], for a legacy message with `overhead_bytes` around `inner_bytes` of wrapped messages.
+    /// Like [`Self::are_far`], for a legacy message with `overhead_bytes` around `inner_bytes` of
+    /// wrapped messages.
     pub(super) fn are_far_from_message(
         &self,
         overhead_bytes: u64,
@@ -173,14 +175,15 @@ impl ResolvedLimits {
             .min(self.safe_record_bytes.saturating_sub(record_growth))
     }
 
-    /// Returns whether a legacy message with `overhead_bytes` around at most `max_inner_bytes` of wrapped messages is
-    /// within all limits.
+    /// Returns whether a legacy message with `overhead_bytes` around at most `max_inner_bytes` of
+    /// wrapped messages is within all limits.
     pub(super) fn admits_message(&self, overhead_bytes: u64, max_inner_bytes: u64) -> bool {
         overhead_bytes.saturating_add(max_inner_bytes) <= self.uncompressed
             && max_inner_bytes <= self.safe_record_bytes
     }
 
-    /// Returns the largest uncompressed size worth decoding. Decoding stops at the limit unless all gates are checked.
+    /// Returns the largest uncompressed size worth decoding. Decoding stops at the limit unless all
+    /// gates are checked.
     pub(super) fn decode_at_most(&self, effort: InspectOptions) -> u64 {
         if effort.checks_all_gates() {
             self.uncompressed.saturating_add(MAX_OVERSHOOT_BYTES)
@@ -257,7 +260,8 @@ fn largest_record_within(limits: [u64; Gate::PER_RECORD.len()]) -> u64 {
 
 /// Returns the maximum uncompressed size that `ratio` allows for a batch of `wire_bytes`.
 pub fn ratio_bytes(ratio: f64, wire_bytes: u64) -> u64 {
-    // Products above 2^53 are rounded, but a batch is smaller than 2^32 bytes. `as` saturates and maps NaN to 0.
+    // Products above 2^53 are rounded, but a batch is smaller than 2^32 bytes. `as` saturates and
+    // maps NaN to 0.
     let allowed = (ratio * wire_bytes as f64).floor() as u64;
     allowed.max(RATIO_THRESHOLD_BYTES)
 }

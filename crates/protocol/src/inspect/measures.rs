@@ -1,8 +1,8 @@
-//! Derives the verdict of [`inspect`](super::inspect) for a batch that has already been measured, without decoding it
-//! again.
+//! Derives the verdict of [`inspect`](super::inspect) for a batch that has already been measured,
+//! without decoding it again.
 //!
-//! Invariant: this module only concludes that a batch is within its limits, and which of them it is near. For a batch
-//! that exceeds a limit, `inspect` determines the offending record and its size.
+//! Invariant: this module only concludes that a batch is within its limits, and which of them it is
+//! near. For a batch that exceeds a limit, `inspect` determines the offending record and its size.
 
 use super::limits::ResolvedLimits;
 use super::{ContentLimits, InspectOptions, InspectVerdict, Inspection, Proof};
@@ -25,8 +25,9 @@ impl BatchMaxima {
         self.largest.raise_to(sizes);
     }
 
-    /// Returns the inspection if the batch is within `limits`. Returns `None` if it is not, or if the broker rewrites
-    /// its records, because the stored sizes then differ from the measured ones.
+    /// Returns the inspection if the batch is within `limits`. Returns `None` if it is not, or if
+    /// the broker rewrites its records, because the stored sizes then differ from the measured
+    /// ones.
     pub fn within(
         &self,
         header: &BatchHeader,

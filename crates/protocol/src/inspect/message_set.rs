@@ -1,11 +1,12 @@
-//! Inspection of legacy message sets (magic 0 and 1, Produce versions 0–2), with the same gates as for batches.
+//! Inspection of legacy message sets (magic 0 and 1, Produce versions 0–2), with the same gates as
+//! for batches.
 //!
-//! Each message counts as a batch of its own. Its uncompressed size is its wire size with the value decompressed. The
-//! record size and the estimate are both the message's size, including its offset and size fields. There are no
-//! headers.
+//! Each message counts as a batch of its own. Its uncompressed size is its wire size with the value
+//! decompressed. The record size and the estimate are both the message's size, including its offset
+//! and size fields. There are no headers.
 //!
-//! A broker converts the whole set, or the content of a compressed message, to one magic 2 batch. The size of that
-//! batch is checked too.
+//! A broker converts the whole set, or the content of a compressed message, to one magic 2 batch.
+//! The size of that batch is checked too.
 
 use std::ops::ControlFlow;
 
@@ -24,8 +25,9 @@ use crate::codec::{
 };
 use crate::vocabulary::{Codec, Size};
 
-/// Inspects a message set. In the result, `proof` is the most expensive method that any message needed, and
-/// `uncompressed` is the largest uncompressed size found. `records` and `largest` are not set.
+/// Inspects a message set. In the result, `proof` is the most expensive method that any message
+/// needed, and `uncompressed` is the largest uncompressed size found. `records` and `largest` are
+/// not set.
 pub fn inspect_message_set(
     set: &[u8],
     limits: &ContentLimits,
@@ -189,14 +191,16 @@ fn measure_message(
         return (inspection, 1);
     }
     let overhead_bytes = message.wire_bytes().saturating_sub(value.len() as u64);
-    // The converted batch has a header that is larger than the wrapper's overhead, but each inner message shrinks.
+    // The converted batch has a header that is larger than the wrapper's overhead, but each inner
+    // message shrinks.
     let batch_overhead_bytes = overhead_bytes.max(BATCH_HEADER_BYTES as u64);
     let bound = upper_bound(codec, value)
         .filter(|bound| resolved.admits_message(batch_overhead_bytes, bound.at_most));
     if let Some(bound) = bound
         && resolved.are_far_from_message(batch_overhead_bytes, bound.at_most, bound.is_exact)
     {
-        // The number of inner messages is unknown. This affects only the record indexes in error messages.
+        // The number of inner messages is unknown. This affects only the record indexes in error
+        // messages.
         let mut within = Inspection::new(InspectVerdict::Within, Proof::UpperBound);
         if bound.is_exact {
             let size = overhead_bytes.saturating_add(bound.at_most);

@@ -1,7 +1,7 @@
 //! Detects sizes that are within a limit but near it (`near_limit` in the configuration).
 //!
-//! Invariant: every gate on a batch's content uses this module, so the result depends neither on the codec nor on what
-//! else is measured.
+//! Invariant: every gate on a batch's content uses this module, so the result depends neither on
+//! the codec nor on what else is measured.
 
 use crate::vocabulary::Gate;
 

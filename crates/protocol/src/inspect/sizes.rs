@@ -1,4 +1,5 @@
-//! Aggregates the record sizes of one batch into histogram buckets, so that metrics are updated once per batch.
+//! Aggregates the record sizes of one batch into histogram buckets, so that metrics are updated
+//! once per batch.
 
 use crate::batch::RecordSizes;
 use crate::vocabulary::{SIZE_BOUNDS_BYTES, size_bucket};

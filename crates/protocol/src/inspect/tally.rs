@@ -10,8 +10,8 @@ use crate::batch::{RecordSizes, RewrittenBatch};
 use crate::inspect::RecordSummary;
 use crate::vocabulary::Size;
 
-/// The number of bytes that are measured after the first violation. This lets a refusal report an exact size and the
-/// rest of the batch instead of "at least", where that is cheap: at most 2 ms.
+/// The number of bytes that are measured after the first violation. This lets a refusal report an
+/// exact size and the rest of the batch instead of "at least", where that is cheap: at most 2 ms.
 pub(super) const GRACE_BYTES: u64 = 1024 * 1024;
 
 /// An accumulator that counts records and keeps the first violation.
@@ -55,7 +55,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Collects the first violation of each gate in `violations`, instead of stopping after the first overall.
+    /// Collects the first violation of each gate in `violations`, instead of stopping after the
+    /// first overall.
     pub(super) fn collect_violations(
         mut self,
         violations: Option<&'a mut Vec<SizeViolation>>,
@@ -70,7 +71,8 @@ impl<'a> Tally<'a> {
         self
     }
 
-    /// Returns the size of the rewritten batch so far, or 0 if the broker stores the batch unchanged.
+    /// Returns the size of the rewritten batch so far, or 0 if the broker stores the batch
+    /// unchanged.
     pub(super) fn rewritten_bytes(&self) -> u64 {
         self.rewritten
             .map_or(0, |rewritten| rewritten.batch_bytes())
@@ -133,7 +135,8 @@ impl<'a> Tally<'a> {
                 ControlFlow::Continue(())
             }
             Some(violation) if violation.is_partial(index) => {
-                // The violation was found while the record was incomplete. Replace it with the exact size.
+                // The violation was found while the record was incomplete. Replace it with the
+                // exact size.
                 self.first_violation = self
                     .violation(index, sizes, Size::Exact)
                     .or(self.first_violation);
@@ -143,8 +146,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Checks the incomplete current record after `new_bytes` more bytes of output. Breaks when no more output is
-    /// needed.
+    /// Checks the incomplete current record after `new_bytes` more bytes of output. Breaks when no
+    /// more output is needed.
     pub(super) fn partial_record(
         &mut self,
         sizes: &RecordSizes,
@@ -218,7 +221,8 @@ impl<'a> Tally<'a> {
 }
 
 impl SizeViolation {
-    /// Returns whether this violation is of record `index` and was found before that record was complete.
+    /// Returns whether this violation is of record `index` and was found before that record was
+    /// complete.
     fn is_partial(&self, index: u32) -> bool {
         matches!(self.size, Size::AtLeast(_))
             && self.record.is_some_and(|record| record.index == index)

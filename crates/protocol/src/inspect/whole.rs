@@ -1,4 +1,5 @@
-//! Decompresses all records of a batch into memory, for callers that need them for more than a verdict.
+//! Decompresses all records of a batch into memory, for callers that need them for more than a
+//! verdict.
 
 use std::ops::ControlFlow;
 
@@ -16,7 +17,8 @@ pub struct CompressedRecords<'a> {
 }
 
 impl<'a> CompressedRecords<'a> {
-    /// Returns `None` if the batch is not compressed, is truncated or has invalid compression headers.
+    /// Returns `None` if the batch is not compressed, is truncated or has invalid compression
+    /// headers.
     pub fn of(header: &BatchHeader, batch: &'a [u8]) -> Option<Self> {
         let codec = header.codec()?;
         if header.magic != 2 || codec == Codec::None {
@@ -26,7 +28,8 @@ impl<'a> CompressedRecords<'a> {
         let payload = batch.get(BATCH_HEADER_BYTES..end)?;
         let expected_bytes = expected_bytes(codec, payload);
         let max_bytes = match codec {
-            // The only bound for gzip is a thousand times the payload, but clients declare the real size.
+            // The only bound for gzip is a thousand times the payload, but clients declare the real
+            // size.
             Codec::Gzip => expected_bytes,
             _ => upper_bound(codec, payload)?.at_most,
         };
@@ -43,15 +46,18 @@ impl<'a> CompressedRecords<'a> {
         self.expected_bytes
     }
 
-    /// Returns the most that [`Self::decompress`] produces. A peer controls this size, so the caller must limit it.
+    /// Returns the most that [`Self::decompress`] produces. A peer controls this size, so the
+    /// caller must limit it.
     pub const fn max_bytes(&self) -> u64 {
         self.max_bytes
     }
 
-    /// Appends the decompressed records to `records` without parsing them. Returns whether they are complete.
+    /// Appends the decompressed records to `records` without parsing them. Returns whether they are
+    /// complete.
     ///
-    /// They are not if the payload is invalid or exceeds [`Self::max_bytes`]. A payload with several gzip members or a
-    /// spurious end of data also fails, because the records then determine where Kafka stops reading.
+    /// They are not if the payload is invalid or exceeds [`Self::max_bytes`]. A payload with
+    /// several gzip members or a spurious end of data also fails, because the records then
+    /// determine where Kafka stops reading.
     #[must_use]
     pub fn decompress(&self, records: &mut Vec<u8>, decoders: &mut Decoders) -> bool {
         let mut sink = Collector {

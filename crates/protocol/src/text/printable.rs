@@ -3,8 +3,8 @@
 /// The maximum number of characters that are kept.
 const MAX_CHARS: usize = 256;
 
-/// Decodes `bytes` as lossy UTF-8 and keeps at most 256 characters. Control characters, zero-width characters and
-/// bidirectional overrides such as U+202E are replaced with U+FFFD.
+/// Decodes `bytes` as lossy UTF-8 and keeps at most 256 characters. Control characters, zero-width
+/// characters and bidirectional overrides such as U+202E are replaced with U+FFFD.
 pub fn printable(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes)
         .chars()

@@ -1,4 +1,5 @@
-//! Formats timestamps as RFC 3339 in UTC with milliseconds, for logs, the admin API and object keys.
+//! Formats timestamps as RFC 3339 in UTC with milliseconds, for logs, the admin API and object
+//! keys.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,10 +11,11 @@ const CYCLE_SECONDS: u64 = 146_097 * 86_400;
 
 /// Formats a time like `2026-03-01T12:00:00.250Z`.
 ///
-/// A time before 1970 is clamped to the Unix epoch. A year after 9999 has as many digits as it needs.
+/// A time before 1970 is clamped to the Unix epoch. A year after 9999 has as many digits as it
+/// needs.
 pub fn rfc3339(at: SystemTime) -> String {
-    // `humantime` panics before 1970 and fails after 9999, but a record's timestamp can be anything. Format the same
-    // date in the first calendar cycle, and then correct the year.
+    // `humantime` panics before 1970 and fails after 9999, but a record's timestamp can be
+    // anything. Format the same date in the first calendar cycle, and then correct the year.
     let since_epoch = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let cycles = since_epoch.as_secs() / CYCLE_SECONDS;
     let in_cycle = Duration::new(

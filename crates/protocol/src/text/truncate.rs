@@ -1,6 +1,7 @@
 //! Truncates strings at character boundaries.
 
-/// Returns the longest prefix of `text` that has at most `max` bytes and does not split a character.
+/// Returns the longest prefix of `text` that has at most `max` bytes and does not split a
+/// character.
 pub fn first_bytes(text: &str, max: usize) -> &str {
     text.get(..text.floor_char_boundary(max)).unwrap_or(text)
 }

@@ -8,7 +8,8 @@ use super::table;
 /// The width of the output.
 const COLUMNS: usize = 80;
 
-/// Breaks prose into lines. The first line starts with `label`, and the others are indented to match it.
+/// Breaks prose into lines. The first line starts with `label`, and the others are indented to
+/// match it.
 pub fn paragraph(label: &str, text: &str) -> String {
     let lines = fill(
         text.split_whitespace(),
@@ -18,8 +19,8 @@ pub fn paragraph(label: &str, text: &str) -> String {
     format!("{label}{}\n", lines.join(&separator))
 }
 
-/// Formats a shell command after `label`. It is continued with a backslash before each `&&` and, if it is too long, before an
-/// option or within the list of a `for` loop, so it can be pasted.
+/// Formats a shell command after `label`. It is continued with a backslash before each `&&` and, if
+/// it is too long, before an option or within the list of a `for` loop, so it can be pasted.
 pub fn shell_command(label: &str, command: &str) -> String {
     let mut parts: Vec<String> = Vec::new();
     // A line break inside quotes would become part of the argument.
@@ -58,8 +59,8 @@ pub fn pasted_block(text: &str) -> String {
         .collect()
 }
 
-/// Formats a [`table`] whose first row is its heading. If that is too wide, each row becomes a [`fitted_table`] of headings
-/// and cells.
+/// Formats a [`table`] whose first row is its heading. If that is too wide, each row becomes a
+/// [`fitted_table`] of headings and cells.
 pub fn table_or_list(rows: &[Vec<String>]) -> String {
     let text = table(rows);
     if text.lines().all(|line| width(line) <= COLUMNS) {
@@ -95,7 +96,8 @@ fn width(text: &str) -> usize {
 
 /// Joins words into lines of at most `room` characters.
 fn fill<'a>(words: impl Iterator<Item = &'a str>, room: usize) -> Vec<String> {
-    // `textwrap::wrap` would split a quoted argument at its spaces, and would not measure widths as `table` does.
+    // `textwrap::wrap` would split a quoted argument at its spaces, and would not measure widths as
+    // `table` does.
     let measured = |word| Word {
         word,
         whitespace: " ",

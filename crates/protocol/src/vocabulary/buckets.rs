@@ -1,8 +1,8 @@
 //! The bucket bounds of all size and time histograms.
 
-/// The upper bounds of the size buckets: the powers of two from 256 B to 1 GiB, plus 1,048,588. The latter is the
-/// broker's default `message.max.bytes` and separates the batches that a default broker accepts from those that it
-/// rejects.
+/// The upper bounds of the size buckets: the powers of two from 256 B to 1 GiB, plus 1,048,588. The
+/// latter is the broker's default `message.max.bytes` and separates the batches that a default
+/// broker accepts from those that it rejects.
 pub const SIZE_BOUNDS_BYTES: [u64; 24] = [
     1 << 8,
     1 << 9,
@@ -30,7 +30,8 @@ pub const SIZE_BOUNDS_BYTES: [u64; 24] = [
     1 << 30,
 ];
 
-/// The upper bounds of the time buckets, from 10 µs (the proxy's own latency) to 30 s (a stuck broker).
+/// The upper bounds of the time buckets, from 10 µs (the proxy's own latency) to 30 s (a stuck
+/// broker).
 pub const TIME_BOUNDS_NANOS: &[u64] = &[
     10_000,
     25_000,
@@ -54,7 +55,8 @@ pub const TIME_BOUNDS_NANOS: &[u64] = &[
     30_000_000_000,
 ];
 
-/// The size bounds that `histograms: few` exports. The maximum and near-limit metrics make up for the lower resolution.
+/// The size bounds that `histograms: few` exports. The maximum and near-limit metrics make up for
+/// the lower resolution.
 pub const FEW_BYTES: [f64; 9] = [
     1_024.0,
     4_096.0,
@@ -76,8 +78,8 @@ const BROKER_DEFAULT: u64 = MEBIBYTE + 12;
 /// The index of `BROKER_DEFAULT` in [`SIZE_BOUNDS_BYTES`].
 const BROKER_DEFAULT_AT: usize = 13;
 
-/// Returns the index of the smallest bound in [`SIZE_BOUNDS_BYTES`] that `bytes` does not exceed, or the number of
-/// bounds if it exceeds all of them.
+/// Returns the index of the smallest bound in [`SIZE_BOUNDS_BYTES`] that `bytes` does not exceed,
+/// or the number of bounds if it exceeds all of them.
 #[inline]
 pub fn size_bucket(bytes: u64) -> usize {
     let bits = 64u32.saturating_sub(bytes.saturating_sub(1).leading_zeros());

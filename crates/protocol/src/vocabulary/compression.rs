@@ -20,7 +20,8 @@ labelled! {
 }
 
 impl Codec {
-    /// Returns the codec in the attributes of a batch or legacy message, or `None` for the unassigned ids 5–7.
+    /// Returns the codec in the attributes of a batch or legacy message, or `None` for the
+    /// unassigned ids 5–7.
     #[inline]
     pub const fn from_attributes(attributes: i16) -> Option<Self> {
         match attributes & CODEC_BITS {
@@ -60,8 +61,8 @@ impl Codec {
 pub enum CompressionType {
     /// Batches are stored with the producer's codec.
     Producer,
-    /// Batches are stored with this codec (`uncompressed` is [`Codec::None`]). The rewritten batch must also fit the
-    /// limit.
+    /// Batches are stored with this codec (`uncompressed` is [`Codec::None`]). The rewritten batch
+    /// must also fit the limit.
     Stored(Codec),
 }
 

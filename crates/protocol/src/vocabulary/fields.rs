@@ -1,12 +1,13 @@
-//! The bracketed fields that end a refusal. Programs read these and never the sentences, which may change.
-//! `docs/reference/errors.md` describes each.
+//! The bracketed fields that end a refusal. Programs read these and never the sentences, which may
+//! change. `docs/reference/errors.md` describes each.
 
 use std::fmt;
 
 use super::{Codec, Gate, LimitSource, Size};
 
 labelled! {
-    /// The key of a field. Those from `Reason` on are details, for which the log has no fields of their own.
+    /// The key of a field. Those from `Reason` on are details, for which the log has no fields of
+    /// their own.
     #[allow(missing_docs, reason = "the reference describes them")]
     Field {
         RefusedBy = "refused_by", Code = "code", Gate = "gate", Key = "key", Value = "value", SizeBytes = "size_bytes",
@@ -38,7 +39,8 @@ labelled! {
 const LOG_KEYS: [&str; 5] = ["action", "error_code", "record_key", "details", "client_id"];
 
 impl Field {
-    /// Returns whether this field is read as a name, a label or a list. Every other field is read as a number.
+    /// Returns whether this field is read as a name, a label or a list. Every other field is read
+    /// as a number.
     const fn is_read_as_text(self) -> bool {
         matches!(
             self,
@@ -59,7 +61,8 @@ impl Field {
         )
     }
 
-    /// Returns this field's value at the start of `text`. A name must be all of a text that `is_whole`.
+    /// Returns this field's value at the start of `text`. A name must be all of a text that
+    /// `is_whole`.
     fn value_in(self, text: &str, is_whole: bool) -> Option<&str> {
         let label = |labels: &mut dyn Iterator<Item = &'static str>| {
             labels
@@ -99,8 +102,9 @@ enum Value {
 pub struct Fields(Vec<(Field, Value)>);
 
 impl Fields {
-    /// Appends the names, labels and numbers in the fields of a refused batch, from its suffix or its log line. `text` has lost
-    /// its whitespace and quotes, because it may have been wrapped or escaped. It may also be cut off anywhere.
+    /// Appends the names, labels and numbers in the fields of a refused batch, from its suffix or
+    /// its log line. `text` has lost its whitespace and quotes, because it may have been wrapped or
+    /// escaped. It may also be cut off anywhere.
     pub fn parse(&mut self, text: &str) {
         let mut push = |field: Option<Field>, value: &str, is_whole| {
             if let Some(field) = field
@@ -134,8 +138,8 @@ impl Fields {
         u64::try_from(number).ok()
     }
 
-    /// Appends a field that was read from a message. A number that is negative or too large is kept as text, so the field is
-    /// present but has no [`number`](Self::number).
+    /// Appends a field that was read from a message. A number that is negative or too large is kept
+    /// as text, so the field is present but has no [`number`](Self::number).
     pub fn add_parsed(&mut self, field: Field, text: &str) -> &mut Self {
         if !field.is_read_as_text()
             && let Some(number) = Self::parse_number(text)

@@ -5,7 +5,8 @@ labelled! {
     FindingRule {
         /// A family member's limit is below that of its main topic plus the headroom.
         FamilyMemberTooSmall = "family_member_too_small",
-        /// The producer that writes to a family member may accept less than the main topic's limits allow.
+        /// The producer that writes to a family member may accept less than the main topic's limits
+        /// allow.
         FamilyWriterTooSmall = "family_writer_too_small",
         /// Families contain each other as members.
         FamilyCircle = "family_circle",
@@ -13,7 +14,8 @@ labelled! {
         FamilyMemberAbsent = "family_member_absent",
         /// A family member is stored with a different codec than its main topic.
         FamilyCodec = "family_codec",
-        /// A record that fits the main topic when compressed may not fit its dead-letter topic uncompressed.
+        /// A record that fits the main topic when compressed may not fit its dead-letter topic
+        /// uncompressed.
         FamilyUncompressed = "family_uncompressed",
         /// `segment.bytes` is below the limit.
         SegmentBelowLimit = "segment_below_limit",
@@ -33,7 +35,8 @@ labelled! {
         ReplicaFetchBelowLimit = "replica_fetch_below_limit",
         /// The broker's `fetch.max.bytes` is below the limit.
         FetchBelowLimit = "fetch_below_limit",
-        /// The topic has its own codec, so the broker recompresses batches and checks their size again.
+        /// The topic has its own codec, so the broker recompresses batches and checks their size
+        /// again.
         Recompressed = "recompressed",
         /// A batch limit is too small for clients that batch records.
         SmallBatchLimit = "small_batch_limit",
@@ -41,8 +44,8 @@ labelled! {
         RuleMatchesNoTopic = "rule_matches_no_topic",
         /// Earlier rules match every topic that a rule matches.
         RuleNeverReached = "rule_never_reached",
-        /// The effective limits refuse records that an internal topic of Kafka, Streams, Connect or MirrorMaker
-        /// accepts.
+        /// The effective limits refuse records that an internal topic of Kafka, Streams, Connect or
+        /// MirrorMaker accepts.
         InternalTopic = "internal_topic",
         /// A topic has a config value that its rule forbids.
         TopicConfigBroken = "topic_config_broken",
@@ -56,7 +59,8 @@ labelled! {
         ClaimFallbackMissing = "claim_fallback_missing",
         /// A topic is offloaded and redeemed, but its retry or dead-letter topic is not offloaded.
         ClaimMemberInline = "claim_member_inline",
-        /// Brokers may copy tickets into a share group's dead-letter topic, where they cannot be redeemed.
+        /// Brokers may copy tickets into a share group's dead-letter topic, where they cannot be
+        /// redeemed.
         ClaimShareDeadLetters = "claim_share_dead_letters",
         /// A topic holds tickets, but the configuration has no `claim_check`.
         ClaimCheckMissing = "claim_check_missing",

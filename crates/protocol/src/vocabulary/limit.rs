@@ -28,25 +28,29 @@ impl Size {
 pub struct Limit {
     /// The gate that the limit applies to.
     pub gate: Gate,
-    /// The limit in bytes. A size equal to it passes. In a violation of the `ratio` gate, this is the uncompressed size
-    /// that the ratio allows.
+    /// The limit in bytes. A size equal to it passes. In a violation of the `ratio` gate, this is
+    /// the uncompressed size that the ratio allows.
     pub value: u64,
     /// The origin of the limit.
     pub source: LimitSource,
-    /// The name of the rule (or `limits`) for [`LimitSource::Rule`], or of the member topic for [`LimitSource::Family`].
+    /// The name of the rule (or `limits`) for [`LimitSource::Rule`], or of the member topic for
+    /// [`LimitSource::Family`].
     pub name: Option<Arc<str>>,
-    /// The adjustment by `families.headroom`. For [`LimitSource::Family`], it was subtracted from the member's limit.
-    /// Otherwise it was added, because the topic takes the limit from its main topic.
+    /// The adjustment by `families.headroom`. For [`LimitSource::Family`], it was subtracted from
+    /// the member's limit. Otherwise it was added, because the topic takes the limit from its main
+    /// topic.
     pub headroom_bytes: u64,
-    /// Whether the topic is only named like a member, and this limit comes from a setting that it shares with
-    /// its possible main topics. Raising the setting would raise their limits too.
+    /// Whether the topic is only named like a member, and this limit comes from a setting that it
+    /// shares with its possible main topics. Raising the setting would raise their limits too.
     pub is_shared_with_main: bool,
-    /// For [`LimitSource::Family`], the origin of the member's limit, unless that is the broker's limit for the member.
+    /// For [`LimitSource::Family`], the origin of the member's limit, unless that is the broker's
+    /// limit for the member.
     pub member_limit: Option<MemberLimit>,
 }
 
 impl Limit {
-    /// Returns whether this limit on batches applies to each record instead, because a dead letter is one record.
+    /// Returns whether this limit on batches applies to each record instead, because a dead letter
+    /// is one record.
     pub const fn is_batch_limit_per_record(&self) -> bool {
         matches!(
             (self.source, self.gate),
@@ -79,7 +83,8 @@ pub const OFFLOAD_MAX_BYTES: &str = "offload.max_bytes";
 /// The name that takes the place of a rule name for limits from the `limits` section.
 pub const LIMITS: &str = "limits";
 
-/// Returns the names for new rules that are neither reserved nor taken: `stem`, `stem-2`, `stem-3` and so on.
+/// Returns the names for new rules that are neither reserved nor taken: `stem`, `stem-2`, `stem-3`
+/// and so on.
 pub fn free_rule_names(
     stem: &str,
     is_taken: impl Fn(&str) -> bool,

@@ -29,7 +29,8 @@ labelled! {
     Histograms {
         /// No histograms, only counts and maximum sizes.
         None = "none",
-        /// A few buckets for wire batch sizes and record sizes; only the count and sum for other sizes.
+        /// A few buckets for wire batch sizes and record sizes; only the count and sum for other
+        /// sizes.
         Few = "few",
         /// All histograms, with power-of-two buckets.
         All = "all",

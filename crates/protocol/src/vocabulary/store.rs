@@ -37,7 +37,8 @@ labelled! {
         Missing = "missing",
         /// The object does not match its ticket.
         Corrupt = "corrupt",
-        /// The failure persists until the store, its permissions or sizegate's configuration is changed.
+        /// The failure persists until the store, its permissions or sizegate's configuration is
+        /// changed.
         Config = "config",
         /// The object does not exist, because `claim erase` has removed it.
         Erased = "erased",

@@ -1,11 +1,14 @@
-//! The headers that end a diverted copy, in their order. The proxy writes them, and the `divert` commands read them.
+//! The headers that end a diverted copy, in their order. The proxy writes them, and the `divert`
+//! commands read them.
 //!
-//! These names are a stored format. A new version adds its header at the front, because earlier releases read from the end.
+//! These names are a stored format. A new version adds its header at the front, because earlier
+//! releases read from the end.
 
-/// Two values joined by a slash: an id of the client's connection, and the number of errors that this connection has
-/// received for the partition. Added in version 5.
+/// Two values joined by a slash: an id of the client's connection, and the number of errors that
+/// this connection has received for the partition. Added in version 5.
 pub const ATTEMPT: &str = "sizegate.attempt";
-/// The producer id, the epoch and the record's sequence number, joined by slashes, or nothing. Added in version 4.
+/// The producer id, the epoch and the record's sequence number, joined by slashes, or nothing.
+/// Added in version 4.
 pub const SEQUENCE: &str = "sizegate.sequence";
 /// The origin's topic id, or nothing. Added in version 3.
 pub const TOPIC_ID: &str = "sizegate.topic_id";

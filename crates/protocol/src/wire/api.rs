@@ -2,8 +2,8 @@
 
 use super::{Malformed, MalformedReason, Reader};
 
-/// The client id of sizegate's own Fetch requests. A proxy never redeems tickets for it, so that a command sees what is
-/// stored even if it is pointed at a proxy.
+/// The client id of sizegate's own Fetch requests. A proxy never redeems tickets for it, so that a
+/// command sees what is stored even if it is pointed at a proxy.
 pub const STORED_RECORDS_CLIENT_ID: &str = "sizegate-stored-records";
 
 /// The API key of Produce.
@@ -50,9 +50,9 @@ pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 /// The maximum supported version of SaslAuthenticate.
 pub(super) const MAX_SASL_AUTHENTICATE_VERSION: i16 = 2;
 
-/// The maximum version of each API whose request sizegate parses or whose response it rewrites. The ApiVersions
-/// response is clamped to these versions, because a message that sizegate cannot read would let the client bypass the
-/// proxy or a rule. All other APIs are forwarded in any version.
+/// The maximum version of each API whose request sizegate parses or whose response it rewrites. The
+/// ApiVersions response is clamped to these versions, because a message that sizegate cannot read
+/// would let the client bypass the proxy or a rule. All other APIs are forwarded in any version.
 ///
 /// Source: the message definitions of Apache Kafka 4.4.0.
 const MAX_VERSIONS: [(i16, i16); 14] = [
@@ -83,10 +83,12 @@ pub fn highest_version(api_key: i16) -> Option<i16> {
 
 /// The highest API key of Apache Kafka 4.4.0.
 const LAST_KNOWN_KEY: i16 = 94;
-/// The start of the keys that vendors use for their own APIs: AutoMQ from 501, and Confluent from 10000.
+/// The start of the keys that vendors use for their own APIs: AutoMQ from 501, and Confluent
+/// from 10000.
 const FIRST_VENDOR_KEY: i16 = 500;
 
-/// Returns whether an API belongs to a later Kafka release. It might carry addresses or records that sizegate must handle.
+/// Returns whether an API belongs to a later Kafka release. It might carry addresses or records
+/// that sizegate must handle.
 pub const fn is_newer_key(api_key: i16) -> bool {
     LAST_KNOWN_KEY < api_key && api_key < FIRST_VENDOR_KEY
 }
@@ -133,8 +135,8 @@ impl FrameHead {
     }
 }
 
-/// Returns the response frame at the start of `input`, including its length prefix, if it is complete and has this
-/// correlation id.
+/// Returns the response frame at the start of `input`, including its length prefix, if it is
+/// complete and has this correlation id.
 #[inline]
 pub fn whole_response(input: &[u8], correlation_id: i32) -> Option<&[u8]> {
     let r = &mut Reader::new(input);
@@ -156,7 +158,8 @@ pub fn begins_response(input: &[u8], correlation_id: i32) -> bool {
 /// The name that [`foreign_protocol`] gives to HAProxy's PROXY protocol.
 pub const PROXY_PROTOCOL: &str = "proxy_protocol";
 
-/// Validates a request's declared length. Kafka closes the connection if it is too short for a header.
+/// Validates a request's declared length. Kafka closes the connection if it is too short for a
+/// header.
 #[inline]
 pub fn request_bytes(declared: i32) -> Result<u32, Malformed> {
     match u32::try_from(declared) {
@@ -186,7 +189,8 @@ pub fn foreign_protocol(first: [u8; 4]) -> Option<&'static str> {
     }
 }
 
-/// Reads a request's client id, which has an INT16 length in every header version. Null and invalid UTF-8 are legal.
+/// Reads a request's client id, which has an INT16 length in every header version. Null and invalid
+/// UTF-8 are legal.
 #[inline]
 pub(crate) fn client_id<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
     r.string(false, "client_id")

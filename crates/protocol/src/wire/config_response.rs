@@ -1,7 +1,8 @@
-//! Builds responses to CreateTopics, AlterConfigs and IncrementalAlterConfigs, or adds refusals to a broker's response.
+//! Builds responses to CreateTopics, AlterConfigs and IncrementalAlterConfigs, or adds refusals to
+//! a broker's response.
 //!
-//! Refusals are inserted before the broker's entries. This is safe because clients match entries by name, and the
-//! broker does not preserve their order either.
+//! Refusals are inserted before the broker's entries. This is safe because clients match entries by
+//! name, and the broker does not preserve their order either.
 
 use super::config_requests::ConfigApi;
 use super::{Malformed, Reader, Writer};
@@ -45,7 +46,8 @@ pub fn response(
     w.into_frame()
 }
 
-/// Returns a broker's whole response frame with these entries added. The broker's entries are copied unchanged.
+/// Returns a broker's whole response frame with these entries added. The broker's entries are
+/// copied unchanged.
 pub fn merge(
     frame: &[u8],
     kind: ConfigApi,
@@ -96,7 +98,8 @@ fn write(w: &mut Writer, kind: ConfigApi, version: i16, resource: &RefusedResour
             w.string(flexible, message);
         }
         if version >= 5 {
-            // num_partitions, replication_factor and empty configs, as in the controller's error responses.
+            // num_partitions, replication_factor and empty configs, as in the controller's error
+            // responses.
             w.int32(-1);
             w.int16(-1);
             w.count(flexible, 0);

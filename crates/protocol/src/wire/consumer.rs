@@ -1,7 +1,9 @@
-//! Observes the requests that show how a consumer chose its offset: ListOffsets (by timestamp), OffsetFetch (the
-//! group's committed offsets), JoinGroup and ConsumerGroupHeartbeat (KIP-848). They stream through unchanged.
+//! Observes the requests that show how a consumer chose its offset: ListOffsets (by timestamp),
+//! OffsetFetch (the group's committed offsets), JoinGroup and ConsumerGroupHeartbeat (KIP-848).
+//! They stream through unchanged.
 //!
-//! Invariant: memory is bounded by one string, whatever the client declares. Anything that cannot be parsed is ignored.
+//! Invariant: memory is bounded by one string, whatever the client declares. Anything that cannot
+//! be parsed is ignored.
 
 use std::ops::RangeInclusive;
 
@@ -20,7 +22,8 @@ pub trait ConsumerRequestVisitor {
     fn client_id(&mut self, client_id: Option<&[u8]>);
     /// Receives the group that the request refers to.
     fn group(&mut self, group_id: &[u8]);
-    /// Reports that the consumer joins a group. It has no member id when it joins for the first time.
+    /// Reports that the consumer joins a group. It has no member id when it joins for the first
+    /// time.
     fn joins(&mut self, has_member_id: bool);
     /// Reports a heartbeat of a KIP-848 group member with this epoch.
     fn is_in(&mut self, member_id: &[u8], epoch: i32);
@@ -40,8 +43,8 @@ pub struct ConsumerRequest {
 }
 
 impl ConsumerRequest {
-    /// Creates a parser for a frame of `frame_bytes`, including its length prefix. Returns `None` for other APIs and
-    /// unsupported versions.
+    /// Creates a parser for a frame of `frame_bytes`, including its length prefix. Returns `None`
+    /// for other APIs and unsupported versions.
     pub fn new(api_key: i16, version: i16, frame_bytes: usize) -> Option<Self> {
         let (message, versions) = message(api_key)?;
         let body_bytes = frame_bytes.saturating_sub(HEAD_BYTES);

@@ -1,8 +1,8 @@
 //! Reads the batch headers of a Fetch or ShareFetch response as it streams through.
 //!
-//! Only the first 17 bytes of a batch are read: base offset, length and magic, which have the same position in every
-//! format (`LogOverhead`). Memory is bounded by one string and one header, whatever the broker declares. Records that
-//! are not valid batches are skipped.
+//! Only the first 17 bytes of a batch are read: base offset, length and magic, which have the same
+//! position in every format (`LogOverhead`). Memory is bounded by one string and one header,
+//! whatever the broker declares. Records that are not valid batches are skipped.
 //!
 //! Buffered messages are parsed by [`super::fetch_request`] and [`super::fetch_response`].
 
@@ -30,11 +30,13 @@ pub trait ResponseVisitor {
     fn topic(&mut self, topic: TopicKey<'_>);
     /// Announces the size of a partition's records.
     fn records(&mut self, _bytes: u64) {}
-    /// Starts the first batch of a partition. Returns `false` to skip the partition's records, including this batch.
+    /// Starts the first batch of a partition. Returns `false` to skip the partition's records,
+    /// including this batch.
     fn first(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) -> bool;
     /// Ends a batch that the response contains completely.
     fn batch(&mut self, wire_bytes: u64);
-    /// Reports the base offset of the batch that just ended, unless it was the first of its partition.
+    /// Reports the base offset of the batch that just ended, unless it was the first of its
+    /// partition.
     fn behind(&mut self, _of: (TopicKey<'_>, i32), _base_offset: i64, _wire_bytes: u64) {}
 }
 
@@ -61,8 +63,9 @@ impl CurrentTopic {
     }
 }
 
-/// The current position in a response. The caller drives the walk over [`super::walk::FETCH_RESPONSE`] or
-/// [`super::walk::SHARE_FETCH_RESPONSE`], with [`ResponseReader::seen_by`] as its visitor.
+/// The current position in a response. The caller drives the walk over
+/// [`super::walk::FETCH_RESPONSE`] or [`super::walk::SHARE_FETCH_RESPONSE`], with
+/// [`ResponseReader::seen_by`] as its visitor.
 #[derive(Debug, Default)]
 pub struct ResponseReader {
     topic: CurrentTopic,
@@ -154,7 +157,8 @@ struct BatchScanner {
     /// The number of bytes of the current batch that are still to come.
     remaining_bytes: u64,
     is_first: bool,
-    /// Whether the remaining records are skipped, because the visitor declined them or they are not batches.
+    /// Whether the remaining records are skipped, because the visitor declined them or they are not
+    /// batches.
     is_skipping: bool,
 }
 

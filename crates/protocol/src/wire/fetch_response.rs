@@ -1,4 +1,5 @@
-//! Parses a buffered Fetch response, and replaces the records of its partitions without copying the unchanged bytes.
+//! Parses a buffered Fetch response, and replaces the records of its partitions without copying the
+//! unchanged bytes.
 //!
 //! Supports versions 4–18.
 
@@ -103,7 +104,8 @@ impl FetchResponseLayout {
         Self::read_body(r, version)
     }
 
-    /// Parses the part of a response that follows its header. Positions are relative to the start of `r`.
+    /// Parses the part of a response that follows its header. Positions are relative to the start
+    /// of `r`.
     ///
     /// # Errors
     /// Fails if the response is malformed.
@@ -215,8 +217,8 @@ impl FetchResponseLayout {
         topic.key(frame, self.version)
     }
 
-    /// Returns the response in pieces, with broker addresses rewritten by `map`. `replaced` is called with the index of
-    /// each partition entry and may return new content for it.
+    /// Returns the response in pieces, with broker addresses rewritten by `map`. `replaced` is
+    /// called with the index of each partition entry and may return new content for it.
     ///
     /// # Errors
     /// Fails if the broker addresses are malformed.
@@ -283,7 +285,8 @@ pub(super) fn into_bytes(frame: &Bytes, pieces: Vec<Piece>) -> Vec<Bytes> {
     pieces.into_iter().map(bytes).collect()
 }
 
-/// Builds a response with a top-level error and no partitions. `version` must support fetch sessions.
+/// Builds a response with a top-level error and no partitions. `version` must support fetch
+/// sessions.
 pub fn error_response(version: i16, correlation_id: i32, error_code: i16) -> Vec<u8> {
     let flexible = version >= FIRST_FLEXIBLE_VERSION;
     let mut w = Writer::frame(32);

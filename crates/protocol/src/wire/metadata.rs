@@ -1,7 +1,7 @@
 //! Reads the cluster id and the topics of a Metadata response as it streams through the proxy.
 //!
-//! Most of a large response is partitions, of which only the number matters. This reader skips each of them in one step,
-//! whereas [`Walker`](super::Walker) would report every field.
+//! Most of a large response is partitions, of which only the number matters. This reader skips each
+//! of them in one step, whereas [`Walker`](super::Walker) would report every field.
 //!
 //! Invariant: memory is bounded by `MAX_ITEM_BYTES`, whatever the peer declares.
 

@@ -1,10 +1,11 @@
-//! Writes the Metadata requests that sizegate sends on a client's broker connection, and reads their responses. They
-//! show whether the broker has accepted the client's login, which topics the client may write to, and the names of
-//! topic ids.
+//! Writes the Metadata requests that sizegate sends on a client's broker connection, and reads
+//! their responses. They show whether the broker has accepted the client's login, which topics the
+//! client may write to, and the names of topic ids.
 //!
 //! [`configs`] has the probe for config requests.
 //!
-//! Source: MetadataRequest.json and MetadataResponse.json of Apache Kafka; KIP-430 for authorized operations.
+//! Source: MetadataRequest.json and MetadataResponse.json of Apache Kafka; KIP-430 for authorized
+//! operations.
 
 pub mod configs;
 
@@ -15,12 +16,14 @@ use crate::error_code::TOPIC_AUTHORIZATION_FAILED;
 const LOGIN_VERSION: i16 = 4;
 /// The oldest version with authorized operations (Kafka 2.3).
 const PERMISSIONS_VERSION: i16 = 8;
-/// The oldest version that looks up topics by id. It is as old as the first Fetch version with ids (Kafka 3.1).
+/// The oldest version that looks up topics by id. It is as old as the first Fetch version with ids
+/// (Kafka 3.1).
 const BY_ID_VERSION: i16 = 12;
 
 /// Responses are matched by order, so any value will do.
 const CORRELATION_ID: i32 = 0x5347;
-/// The client id that distinguishes these requests from the client's own in the broker's request log.
+/// The client id that distinguishes these requests from the client's own in the broker's request
+/// log.
 const CLIENT_ID: &[u8] = b"sizegate";
 
 /// The bit of `AclOperation.WRITE` in `topic_authorized_operations`.
@@ -54,8 +57,8 @@ impl WriteAccess {
 /// The response to a probe.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProbeResult<'a> {
-    /// Whether the broker served the request. During a SASL exchange it sends an error response instead, which lists no
-    /// brokers, and then closes the connection.
+    /// Whether the broker served the request. During a SASL exchange it sends an error response
+    /// instead, which lists no brokers, and then closes the connection.
     pub is_served: bool,
     /// Each topic's name and the client's access to it.
     pub topics: Vec<(&'a [u8], WriteAccess)>,
@@ -71,12 +74,14 @@ pub fn request(topics: &[&str]) -> (FrameHead, Vec<u8>) {
     request_by_name(topics, version)
 }
 
-/// Builds a probe for a broker that cannot report permissions. It shows only whether the client may describe `topics`.
+/// Builds a probe for a broker that cannot report permissions. It shows only whether the client may
+/// describe `topics`.
 pub fn request_without_permissions(topics: &[&str]) -> (FrameHead, Vec<u8>) {
     request_by_name(topics, LOGIN_VERSION)
 }
 
-/// Builds a probe that asks for the topics with these ids. [`read_result`] does not read its response.
+/// Builds a probe that asks for the topics with these ids. [`read_result`] does not read its
+/// response.
 pub fn request_by_id(ids: impl ExactSizeIterator<Item = [u8; 16]>) -> (FrameHead, Vec<u8>) {
     let mut w = begin(api::METADATA, BY_ID_VERSION);
     // The header's tagged fields.
@@ -152,7 +157,8 @@ pub fn read_result(frame: &[u8], version: i16) -> Result<ProbeResult<'_>, Malfor
     })
 }
 
-/// Reads a topic in [`PERMISSIONS_VERSION`] if `has_permissions` is true, and otherwise in [`LOGIN_VERSION`].
+/// Reads a topic in [`PERMISSIONS_VERSION`] if `has_permissions` is true, and otherwise in
+/// [`LOGIN_VERSION`].
 fn read_topic<'a>(
     r: &mut Reader<'a>,
     has_permissions: bool,
@@ -282,7 +288,8 @@ mod tests {
             let answer = read_result(&frame, PERMISSIONS_VERSION).unwrap();
             assert!(answer.is_served);
             assert_eq!(answer.topics, [(&b"orders"[..], access)]);
-            // The last field (the cluster's authorized operations) is not read. A truncation anywhere before it is an error.
+            // The last field (the cluster's authorized operations) is not read. A truncation
+            // anywhere before it is an error.
             for cut in 0..frame.len() - 4 {
                 assert!(read_result(&frame[..cut], PERMISSIONS_VERSION).is_err());
             }

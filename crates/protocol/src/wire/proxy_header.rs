@@ -1,6 +1,8 @@
-//! Parses the header of the PROXY protocol, with which a load balancer passes on the client's address.
+//! Parses the header of the PROXY protocol, with which a load balancer passes on the client's
+//! address.
 //!
-//! Source: HAProxy's `proxy-protocol.txt`, sections 2.1 (version 1, text) and 2.2 (version 2, binary).
+//! Source: HAProxy's `proxy-protocol.txt`, sections 2.1 (version 1, text) and 2.2 (version 2,
+//! binary).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
@@ -13,7 +15,8 @@ pub const MAX_V1_BYTES: usize = 107;
 /// The length of the fixed part of a version 2 header.
 pub const V2_HEAD_BYTES: usize = 16;
 
-/// The length of the longest addresses that are read from a version 2 header: two IPv6 addresses and two ports.
+/// The length of the longest addresses that are read from a version 2 header: two IPv6 addresses
+/// and two ports.
 pub const MAX_V2_ADDRESS_BYTES: usize = 36;
 
 const V2_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
@@ -28,8 +31,8 @@ pub enum Version {
 }
 
 impl Version {
-    /// Returns the version of the header that starts with this byte. Neither byte can start a TLS handshake, or a Kafka
-    /// request below 208 MiB.
+    /// Returns the version of the header that starts with this byte. Neither byte can start a TLS
+    /// handshake, or a Kafka request below 208 MiB.
     pub const fn starting_with(first: u8) -> Option<Self> {
         match first {
             b'P' => Some(Self::V1),
@@ -111,8 +114,8 @@ impl V2Head {
         })
     }
 
-    /// Returns the client's address, or `None` if the header has none. `body` needs to hold only the first
-    /// [`MAX_V2_ADDRESS_BYTES`] after the head.
+    /// Returns the client's address, or `None` if the header has none. `body` needs to hold only
+    /// the first [`MAX_V2_ADDRESS_BYTES`] after the head.
     pub fn source(self, body: &[u8]) -> Result<Option<SocketAddr>, Malformed> {
         let r = &mut Reader::new(body);
         let ip = match self.family {

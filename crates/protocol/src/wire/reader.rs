@@ -1,6 +1,7 @@
 //! A bounds-checked reader for Kafka's primitive types.
 //!
-//! Invariant: a [`Reader`] never reads outside its slice and never trusts a declared length or count.
+//! Invariant: a [`Reader`] never reads outside its slice and never trusts a declared length or
+//! count.
 
 use std::fmt;
 
@@ -173,7 +174,8 @@ impl<'a> Reader<'a> {
     /// Reads an UNSIGNED_VARINT of at most five bytes.
     #[inline]
     pub(crate) fn unsigned_varint(&mut self, field: &'static str) -> Result<u32> {
-        // Almost all varints take one byte: counts, tagged-field sections and the lengths of short strings.
+        // Almost all varints take one byte: counts, tagged-field sections and the lengths of short
+        // strings.
         if let [byte @ 0..0x80, rest @ ..] = self.rest {
             self.rest = rest;
             return Ok(u32::from(*byte));
@@ -201,7 +203,8 @@ impl<'a> Reader<'a> {
         Ok((raw.wrapping_shr(1) as i32) ^ (raw & 1).wrapping_neg() as i32)
     }
 
-    /// Reads the count of a nullable ARRAY or COMPACT_ARRAY whose items take at least one byte each. Null is `None`.
+    /// Reads the count of a nullable ARRAY or COMPACT_ARRAY whose items take at least one byte
+    /// each. Null is `None`.
     #[inline]
     pub fn count(&mut self, flexible: bool, field: &'static str) -> Result<Option<usize>> {
         let count = self.length(flexible, field)?;
@@ -222,8 +225,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a nullable STRING or COMPACT_STRING. The result is bytes, because brokers accept invalid UTF-8 in some
-    /// fields.
+    /// Reads a nullable STRING or COMPACT_STRING. The result is bytes, because brokers accept
+    /// invalid UTF-8 in some fields.
     #[inline]
     pub fn string(&mut self, flexible: bool, field: &'static str) -> Result<Option<&'a [u8]>> {
         if flexible {
@@ -257,8 +260,9 @@ impl<'a> Reader<'a> {
 
     /// Reads a nullable length. As in Kafka's generated readers, every negative length means null.
     ///
-    /// Kafka would also treat a varint that overflows a Java `int` as null. Here it remains an impossibly large length
-    /// and is rejected, because other parsers read the same bytes later and might allocate that much.
+    /// Kafka would also treat a varint that overflows a Java `int` as null. Here it remains an
+    /// impossibly large length and is rejected, because other parsers read the same bytes later and
+    /// might allocate that much.
     #[inline]
     pub(super) fn length(&mut self, flexible: bool, field: &'static str) -> Result<Option<usize>> {
         if flexible {

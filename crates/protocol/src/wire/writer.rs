@@ -1,5 +1,5 @@
-//! A writer for Kafka's primitive types, used to build responses and rewritten frames. It can also copy fields from a
-//! [`Reader`].
+//! A writer for Kafka's primitive types, used to build responses and rewritten frames. It can also
+//! copy fields from a [`Reader`].
 
 use super::{Malformed, Reader};
 

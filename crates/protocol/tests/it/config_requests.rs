@@ -1,5 +1,6 @@
-//! Parses, splices and answers CreateTopics, AlterConfigs and IncrementalAlterConfigs in every supported version.
-//! The results are compared with an independent implementation of the protocol. Malformed input is covered too.
+//! Parses, splices and answers CreateTopics, AlterConfigs and IncrementalAlterConfigs in every
+//! supported version. The results are compared with an independent implementation of the protocol.
+//! Malformed input is covered too.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::alter_configs_request::{
@@ -66,8 +67,8 @@ fn spliced(layout: &ConfigRequestLayout, frame: &[u8], kept: &[usize]) -> Vec<u8
     bytes.collect()
 }
 
-/// The changes to one resource: its type, its name, and a list of configs, each with its operation as text. The list has
-/// only the configs that sizegate governs.
+/// The changes to one resource: its type, its name, and a list of configs, each with its operation
+/// as text. The list has only the configs that sizegate governs.
 type Told = (i8, String, Vec<(ConfigKey, String)>);
 
 /// Returns the changes of each resource in a layout.
@@ -258,7 +259,8 @@ fn alter_configs_and_incremental_alter_configs_are_parsed_and_spliced_in_every_v
     }
 }
 
-/// Kafka 4.0 removed versions 0 and 1, so this test encodes them byte by byte, following the protocol guide.
+/// Kafka 4.0 removed versions 0 and 1, so this test encodes them byte by byte, following the
+/// protocol guide.
 #[test]
 fn create_topics_v0_and_v1_are_supported() {
     for version in [0i16, 1] {
@@ -430,8 +432,8 @@ proptest! {
     ) {
         for kind in [ConfigApi::Create, ConfigApi::Replace, ConfigApi::Change] {
             let mut frame = vec![0; 12];
-            // Start with a null client id, no tagged fields and a small entry count. Random bytes in these fields would
-            // usually make parsing fail early.
+            // Start with a null client id, no tagged fields and a small entry count. Random bytes
+            // in these fields would usually make parsing fail early.
             frame.extend([0xff, 0xff, 0, count]);
             frame.extend(&bytes);
             if let Ok(layout) = ConfigRequestLayout::read(&frame, kind, version) {

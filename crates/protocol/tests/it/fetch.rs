@@ -1,4 +1,5 @@
-//! Tests the parsing of Fetch responses, and of the group and offset requests that consumers send, in every version.
+//! Tests the parsing of Fetch responses, and of the group and offset requests that consumers send,
+//! in every version.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_response::{
@@ -194,7 +195,8 @@ impl ConsumerRequestVisitor for Position {
     }
 }
 
-/// Asserts that parsing a request reports the `expected` events, for every version and for several chunk sizes.
+/// Asserts that parsing a request reports the `expected` events, for every version and for several
+/// chunk sizes.
 fn position_of<R: Request>(requests: impl Fn(i16) -> R, expected: &[&str]) {
     let versions = R::VERSIONS;
     for version in versions.min..=versions.max {
@@ -247,7 +249,8 @@ fn group_and_offset_requests_are_parsed_in_every_version() {
     };
     position_of(committed, &["group importers"]);
     let list = |_| {
-        // The three partitions ask for the earliest offset, the latest offset and the offset at a timestamp.
+        // The three partitions ask for the earliest offset, the latest offset and the offset at a
+        // timestamp.
         let partitions = [(0, -2), (1, -1), (2, 1_790_000_000_000)].map(|(index, timestamp)| {
             ListOffsetsPartition::default()
                 .with_partition_index(index)

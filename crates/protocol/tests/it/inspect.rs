@@ -1,6 +1,8 @@
-//! Tests the sizes, verdicts and proofs of batch inspection, on real clients' batches and on malformed ones.
+//! Tests the sizes, verdicts and proofs of batch inspection, on real clients' batches and on
+//! malformed ones.
 
-// The tests call the compression libraries directly. Only the code under test must use the `codec` module.
+// The tests call the compression libraries directly. Only the code under test must use the `codec`
+// module.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
 pub mod all_gates;

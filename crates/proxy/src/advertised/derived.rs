@@ -1,6 +1,7 @@
 //! Keeps the ports of `listener.node_ports.count` assigned to the live brokers, and logs conflicts.
 //!
-//! Invariant: a conflict is logged when it begins, changes or ends, and not repeatedly while it lasts.
+//! Invariant: a conflict is logged when it begins, changes or ends, and not repeatedly while it
+//! lasts.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;

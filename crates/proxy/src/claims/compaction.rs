@@ -1,4 +1,5 @@
-//! Tracks which topics are compacted. A topic is looked up while it is in use, and its previous answer applies meanwhile.
+//! Tracks which topics are compacted. A topic is looked up while it is in use, and its previous
+//! answer applies meanwhile.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use uuid::Uuid;
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 /// The delay after a failed lookup.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// A topic may be evicted once its refresh is overdue by this much, because nothing has asked for it.
+/// A topic may be evicted once its refresh is overdue by this much, because nothing has asked for
+/// it.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The state of a topic's `cleanup.policy`.

@@ -1,5 +1,6 @@
-//! Tracks the partitions from which a share group must not acquire records, because a record that it acquired earlier
-//! cannot be delivered yet. All of the group's consumers on this replica observe a pause.
+//! Tracks the partitions from which a share group must not acquire records, because a record that
+//! it acquired earlier cannot be delivered yet. All of the group's consumers on this replica
+//! observe a pause.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,8 +17,8 @@ use crate::claims::ClaimTopic;
 
 /// A pause ends when its group has not requested the partition for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
-/// A pause also ends if the group opens a session after this long without a request. Its offsets may have been reset, which is
-/// possible only while it has no members.
+/// A pause also ends if the group opens a session after this long without a request. Its offsets
+/// may have been reset, which is possible only while it has no members.
 const RESET_TIME: Duration = Duration::from_secs(3);
 
 /// A share group's id and a partition.

@@ -11,9 +11,10 @@ use sizegate_ticket::{
 
 use super::topic::ClaimTopic;
 
-/// The time for which a loss is cached if the record goes to the fallback topic. It covers the next response, because
-/// the one that started the read may just have been sent. After that, or once the fallback write starts, the value is
-/// looked up again: another record may have the same ticket, and the object may be restored.
+/// The time for which a loss is cached if the record goes to the fallback topic. It covers the next
+/// response, because the one that started the read may just have been sent. After that, or once the
+/// fallback write starts, the value is looked up again: another record may have the same ticket,
+/// and the object may be restored.
 const FALLBACK_LOSS_TTL: Duration = Duration::from_secs(2);
 /// The time for which a loss is cached if consumers wait for the value or receive its ticket.
 const LOSS_TTL: Duration = Duration::from_mins(1);
@@ -24,9 +25,11 @@ pub(crate) enum TicketStatus {
     Redeemable(WantedValue),
     /// The record is not a ticket and is delivered unchanged.
     NotATicket,
-    /// The record has the form of a ticket but can never be redeemed here, and is delivered with `x-claim-error`.
+    /// The record has the form of a ticket but can never be redeemed here, and is delivered with
+    /// `x-claim-error`.
     Invalid(Failure),
-    /// The ticket cannot be verified or located with the current configuration, so the partition waits.
+    /// The ticket cannot be verified or located with the current configuration, so the partition
+    /// waits.
     Unverifiable(Failure),
 }
 
@@ -41,8 +44,9 @@ impl TicketStatus {
         }
     }
 
-    /// Classifies a record that fails verification. The record can block its partition only if sizegate may really have
-    /// written it: it is correctly signed, or it names an existing object of this topic or of a trusted origin.
+    /// Classifies a record that fails verification. The record can block its partition only if
+    /// sizegate may really have written it: it is correctly signed, or it names an existing object
+    /// of this topic or of a trusted origin.
     fn of_rejected(rejection: Rejection, topic: &ClaimTopic) -> Self {
         let why = rejection.why;
         let failure = Failure::new(FailureClass::Config, why.label(), &rejection);

@@ -1,4 +1,5 @@
-//! Remembers compressed batches that contain no ticket, so that a replica decodes them only for their first consumer.
+//! Remembers compressed batches that contain no ticket, so that a replica decodes them only for
+//! their first consumer.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
@@ -15,7 +16,8 @@ pub(crate) struct TicketFreeBatches {
     slots: Box<[AtomicU64]>,
 }
 
-/// The identity of a stored batch. It includes the batch's position, because a producer can choose its fingerprint.
+/// The identity of a stored batch. It includes the batch's position, because a producer can choose
+/// its fingerprint.
 #[derive(Debug, Clone, Copy, Hash)]
 pub(crate) struct StoredBatch<'a> {
     /// The topic's name, or its id if the name is unknown.
@@ -25,7 +27,8 @@ pub(crate) struct StoredBatch<'a> {
     pub fingerprint: Fingerprint,
 }
 
-/// The header fields that distinguish batches, and that the broker keeps unless it rewrites the batch.
+/// The header fields that distinguish batches, and that the broker keeps unless it rewrites the
+/// batch.
 #[derive(Debug, Clone, Copy, Hash)]
 pub(crate) struct Fingerprint {
     crc: u32,

@@ -13,9 +13,11 @@ pub(crate) enum Redemption {
     /// A rule gives this client tickets, or no claim check is configured.
     #[default]
     Never,
-    /// The topic is not known to hold tickets, so it is inspected only while that knowledge is out of date.
+    /// The topic is not known to hold tickets, so it is inspected only while that knowledge is out
+    /// of date.
     WhenInDoubt,
-    /// A rule redeems the topic, a store shows that it holds tickets, or it may hold those of a trusted origin.
+    /// A rule redeems the topic, a store shows that it holds tickets, or it may hold those of a
+    /// trusted origin.
     Always,
 }
 
@@ -37,8 +39,9 @@ fn accepts_copies(policy: &TopicPolicy) -> bool {
     tickets.is_some_and(|tickets| tickets.accepts_copies)
 }
 
-/// Returns whether produced records with the ticket header are verified. An invalid ticket can block consumers only in
-/// a topic that holds tickets, so `mode: observe` refuses nothing elsewhere.
+/// Returns whether produced records with the ticket header are verified. An invalid ticket can
+/// block consumers only in a topic that holds tickets, so `mode: observe` refuses nothing
+/// elsewhere.
 pub(crate) fn verifies_produced(policy: &TopicPolicy, holds_tickets: bool) -> bool {
     let holds_tickets = holds_tickets || accepts_copies(policy);
     policy
@@ -70,8 +73,8 @@ pub(crate) struct ClaimTopic {
 }
 
 impl ClaimTopic {
-    /// Creates the topic's claim-check state. Returns `None` if its tickets are never redeemed for the client that
-    /// `policy` applies to.
+    /// Creates the topic's claim-check state. Returns `None` if its tickets are never redeemed for
+    /// the client that `policy` applies to.
     pub(crate) fn new(
         name: &Arc<str>,
         known: Option<&sizegate_cluster::Topic>,
@@ -95,14 +98,16 @@ impl ClaimTopic {
         }))
     }
 
-    /// Returns whether to assume that the topic is compacted if sizegate may not describe it. That applies to a topic in the
-    /// reference store, unless its rule's lifetime is by age: such a rule also uses the reference store when it cannot read
-    /// the topic's settings, so the store says nothing about the topic.
+    /// Returns whether to assume that the topic is compacted if sizegate may not describe it. That
+    /// applies to a topic in the reference store, unless its rule's lifetime is by age: such a rule
+    /// also uses the reference store when it cannot read the topic's settings, so the store says
+    /// nothing about the topic.
     pub(crate) fn may_be_compacted(&self, is_in_reference_store: impl FnOnce() -> bool) -> bool {
         self.lifetime != Some(Lifetime::Age) && is_in_reference_store()
     }
 
-    /// Returns the topic's counters. They are created on first use, so that topics without tickets have no series.
+    /// Returns the topic's counters. They are created on first use, so that topics without tickets
+    /// have no series.
     pub(crate) fn counts(&self) -> &Arc<ClaimCounts> {
         self.counts.get_or_init(|| self.metrics.topic(&self.name))
     }

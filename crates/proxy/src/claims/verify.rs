@@ -1,4 +1,5 @@
-//! Finds the batches of a partition that may contain tickets, and describes the result of verifying them.
+//! Finds the batches of a partition that may contain tickets, and describes the result of verifying
+//! them.
 
 use bytes::Bytes;
 use sizegate_protocol::batch::{BatchPrefix, prefix};

@@ -1,7 +1,8 @@
-//! Reads from the cluster what a decision depends on: the value behind a deleted override, the defaults that a new
-//! topic inherits, and the configs of a topic's family.
+//! Reads from the cluster what a decision depends on: the value behind a deleted override, the
+//! defaults that a new topic inherits, and the configs of a topic's family.
 //!
-//! The cluster is read afresh for each request, so nothing is refused because of an earlier request's lookup.
+//! The cluster is read afresh for each request, so nothing is refused because of an earlier
+//! request's lookup.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use sizegate_protocol::wire::config_requests::{ConfigApi, ConfigRequestLayout};
 use crate::shared::Shared;
 use crate::shared::family_lock::FamilyGuard;
 
-/// The timeout for reading the cluster. After it, the request is decided without the cluster's settings.
+/// The timeout for reading the cluster. After it, the request is decided without the cluster's
+/// settings.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The timeout for listing all topics, which takes seconds with a million partitions.
@@ -73,7 +75,8 @@ pub(crate) struct ConfigLookup {
     pub(super) guard: Option<FamilyGuard>,
 }
 
-/// Reads the settings that a decision needs. If families are configured, it first takes the family lock.
+/// Reads the settings that a decision needs. If families are configured, it first takes the family
+/// lock.
 pub(crate) async fn look_up(shared: Arc<Shared>, mut lookup: ConfigLookup) -> LookupResult {
     let needs_lock = lookup.lookups == 0 && shared.policy.load().names_families();
     if !needs_lock {
@@ -139,7 +142,8 @@ async fn read(shared: &Shared, lookup: &mut ConfigLookup) -> LookupResult {
     }
 }
 
-/// Returns the policy with the families that would exist after the request, and the topics whose configs matter.
+/// Returns the policy with the families that would exist after the request, and the topics whose
+/// configs matter.
 async fn related_topics(
     shared: &Shared,
     policy: &Arc<Policy>,

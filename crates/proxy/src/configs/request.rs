@@ -10,7 +10,8 @@ use sizegate_protocol::wire::config_requests::{
     ConfigApi, ConfigKey, ConfigRequestLayout, Operation, RESOURCE_BROKER, RESOURCE_TOPIC, Resource,
 };
 
-/// Returns the entries to which a rule can apply, given their resource type and name. The key is the entry's index.
+/// Returns the entries to which a rule can apply, given their resource type and name. The key is
+/// the entry's index.
 pub(super) fn entries(layout: &ConfigRequestLayout, frame: &[u8]) -> BTreeMap<usize, Entry> {
     let entry = |(index, resource): (usize, &Resource)| {
         let is_broker = match resource.resource_type {

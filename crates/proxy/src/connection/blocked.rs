@@ -1,4 +1,5 @@
-//! Observes a connection that waits for one of its peers, for [`verdict()`], and counts the bytes in its sockets meanwhile.
+//! Observes a connection that waits for one of its peers, for [`verdict()`], and counts the bytes
+//! in its sockets meanwhile.
 
 mod progress;
 mod verdict;
@@ -28,7 +29,8 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// Charges the sockets as soon as a response waits, because many consumers can fill theirs between two checks.
+    /// Charges the sockets as soon as a response waits, because many consumers can fill theirs
+    /// between two checks.
     #[inline]
     pub(super) fn on_blocked(
         &mut self,
@@ -41,7 +43,8 @@ impl Peers {
         }
     }
 
-    /// Returns whether the budget has selected the connection to free its sockets. Otherwise, the task is woken when it does.
+    /// Returns whether the budget has selected the connection to free its sockets. Otherwise, the
+    /// task is woken when it does.
     #[inline]
     pub(super) fn is_evicted(&mut self, cx: &mut Context<'_>) -> bool {
         self.sockets
@@ -151,10 +154,11 @@ impl Peers {
     }
 }
 
-/// Estimates the memory of a socket. `paused_buffer_bytes` is the size of its bounded receive buffer, if a frame is partly read.
+/// Estimates the memory of a socket. `paused_buffer_bytes` is the size of its bounded receive
+/// buffer, if a frame is partly read.
 ///
-/// Linux joins the packets that wait in a socket, and frees none of them until their last byte is read. A few unread bytes
-/// can therefore hold the whole buffer.
+/// Linux joins the packets that wait in a socket, and frees none of them until their last byte is
+/// read. A few unread bytes can therefore hold the whole buffer.
 fn socket_bytes(
     stream: &Stream,
     is_write_blocked: bool,
@@ -167,7 +171,8 @@ fn socket_bytes(
     stream.socket_bytes(is_write_blocked).max(held_bytes)
 }
 
-/// Returns whether a long response is arriving in a bounded socket. On a busy CPU, it fills the socket before it is read.
+/// Returns whether a long response is arriving in a bounded socket. On a busy CPU, it fills the
+/// socket before it is read.
 #[inline]
 pub(super) fn is_filling(link: &Link, responses: &Responses) -> bool {
     responses.unread_bytes() > UNRESERVED_BYTES

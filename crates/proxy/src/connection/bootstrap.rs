@@ -1,8 +1,9 @@
 //! Finds a broker that answers for a client that connected to the bootstrap address.
 //!
-//! Nearly every client begins with ApiVersions, which is safe to send more than once. It goes to one candidate after
-//! another until one answers, so a server that accepts connections and hangs costs the client one second. Any other
-//! first request goes to the first candidate that accepts a connection; the health check keeps a good one in front.
+//! Nearly every client begins with ApiVersions, which is safe to send more than once. It goes to
+//! one candidate after another until one answers, so a server that accepts connections and hangs
+//! costs the client one second. Any other first request goes to the first candidate that accepts a
+//! connection; the health check keeps a good one in front.
 
 use std::io;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::pipeline::RESPONSE_HEAD_BYTES;
 use crate::shared::Shared;
 
-/// Candidates that one connection tries. The health check tries all, and puts one that serves Metadata first.
+/// Candidates that one connection tries. The health check tries all, and puts one that serves
+/// Metadata first.
 const MAX_CANDIDATES: usize = 6;
 /// Time for a broker to answer ApiVersions.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
@@ -88,7 +90,8 @@ pub(super) async fn connect(
     let mut last = io::Error::new(io::ErrorKind::NotFound, "no bootstrap server is configured");
     for candidate in abandoned {
         match candidate {
-            // No broker did better: the session deals with this one as with any broker that misbehaves.
+            // No broker did better: the session deals with this one as with any broker that
+            // misbehaves.
             Abandoned::NoAnswer(connected) => {
                 shared.cluster.note_connect_failure();
                 return Ok(*connected);

@@ -1,10 +1,12 @@
 //! The read buffers of a worker thread.
 //!
-//! Each worker owns a few buffers. A session borrows one to read into, and splits off the bytes that it forwards. Once
-//! all slices are dropped, the memory is reused. A session returns its buffer as soon as it is empty, so an idle
-//! session holds none. A session that keeps one longer is charged its size.
+//! Each worker owns a few buffers. A session borrows one to read into, and splits off the bytes
+//! that it forwards. Once all slices are dropped, the memory is reused. A session returns its
+//! buffer as soon as it is empty, so an idle session holds none. A session that keeps one longer is
+//! charged its size.
 //!
-//! Reuse matters most under a memory limit, where the allocator maps new pages for every buffer of this size.
+//! Reuse matters most under a memory limit, where the allocator maps new pages for every buffer of
+//! this size.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -19,16 +21,20 @@ use tokio_util::io::poll_read_buf;
 use crate::memory::resources::MAX_IDLE_READ_BYTES;
 use crate::pipeline::READ_BUFFER_BYTES;
 
-/// The size of one read. Larger reads save system calls: on loopback, 256 KiB takes half the CPU time of 8 KiB.
+/// The size of one read. Larger reads save system calls: on loopback, 256 KiB takes half the CPU
+/// time of 8 KiB.
 pub(super) const READ_BYTES: usize = 256 * 1024;
-/// The size of one read while memory is low. It is far below the size of the connection's socket buffers.
+/// The size of one read while memory is low. It is far below the size of the connection's socket
+/// buffers.
 const LOW_MEMORY_READ_BYTES: usize = 32 * 1024;
 
-/// The spare capacity behind a large frame, which lets the buffer return to the pool when the frame is split off.
+/// The spare capacity behind a large frame, which lets the buffer return to the pool when the frame
+/// is split off.
 const SLACK_BYTES: usize = 4 * 1024;
 
-/// The unused start of a pooled buffer. A mapped allocation starts 16 bytes into its page, and at that distance from the start of
-/// a socket's page, the kernel's `rep movsb` takes five times as long on AMD processors.
+/// The unused start of a pooled buffer. A mapped allocation starts 16 bytes into its page, and at
+/// that distance from the start of a socket's page, the kernel's `rep movsb` takes five times as
+/// long on AMD processors.
 const PADDING_BYTES: usize = 48;
 
 /// The number of buffers that a worker keeps, including those whose slices are still in use.
@@ -45,7 +51,8 @@ thread_local! {
 #[derive(Default)]
 pub(super) struct Borrowed {
     pub buffer: BytesMut,
-    /// The size of the allocation. The buffer's capacity does not include the slices that were split off.
+    /// The size of the allocation. The buffer's capacity does not include the slices that were
+    /// split off.
     pub allocated_bytes: usize,
 }
 
@@ -63,7 +70,8 @@ pub(super) const fn read_bytes(is_memory_low: bool) -> usize {
     }
 }
 
-/// Returns an empty buffer with a capacity of at least [`READ_BUFFER_BYTES`], and with room for a frame of `frame_bytes`.
+/// Returns an empty buffer with a capacity of at least [`READ_BUFFER_BYTES`], and with room for a
+/// frame of `frame_bytes`.
 pub(super) fn borrow(frame_bytes: usize) -> Borrowed {
     let bytes = frame_bytes
         .saturating_add(SLACK_BYTES)
@@ -94,7 +102,8 @@ pub(super) fn allocate(bytes: usize) -> Borrowed {
     }
 }
 
-/// Returns an empty buffer to the pool, in place of the oldest ones. Slices of it may still be in use.
+/// Returns an empty buffer to the pool, in place of the oldest ones. Slices of it may still be in
+/// use.
 pub(super) fn give_back(borrowed: Borrowed) {
     let size = borrowed.allocated_bytes;
     let max_bytes = MAX_IDLE_BYTES.get();
@@ -112,13 +121,15 @@ pub(super) fn give_back(borrowed: Borrowed) {
     });
 }
 
-/// Applies the limit on idle buffers to those whose slices were dropped after their return. Only a blocked session keeps
-/// slices that long, so a session calls this at each check of its timeouts, and when it ends.
+/// Applies the limit on idle buffers to those whose slices were dropped after their return. Only a
+/// blocked session keeps slices that long, so a session calls this at each check of its timeouts,
+/// and when it ends.
 pub(super) fn trim_idle_read_buffers() {
     BUFFERS.with_borrow_mut(|pool| free_excess(pool, MAX_IDLE_BYTES.get()));
 }
 
-/// Frees the oldest idle buffers above `max_bytes`. A buffer whose slices are in use is charged to their holder instead.
+/// Frees the oldest idle buffers above `max_bytes`. A buffer whose slices are in use is charged to
+/// their holder instead.
 #[inline]
 fn free_excess(pool: &mut Vec<Borrowed>, max_bytes: usize) {
     // No single buffer above the limit enters the pool.
@@ -172,7 +183,8 @@ mod tests {
 
     const FRAME_BYTES: usize = 1_000_000;
 
-    /// Returns a frame in a pooled buffer. The buffer goes back to the pool while the frame still refers to it.
+    /// Returns a frame in a pooled buffer. The buffer goes back to the pool while the frame still
+    /// refers to it.
     fn frame() -> Bytes {
         let mut borrowed = borrow(FRAME_BYTES);
         borrowed.buffer.resize(FRAME_BYTES, 0);

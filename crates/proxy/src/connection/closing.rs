@@ -1,7 +1,8 @@
 //! Flushes a session's last bytes and closes both sockets.
 //!
-//! Invariant: a client that keeps reading receives every queued byte before the end of the stream. A peer whose stall has
-//! caused the close is not waited for, and nothing is flushed on a connection to the wrong broker.
+//! Invariant: a client that keeps reading receives every queued byte before the end of the stream.
+//! A peer whose stall has caused the close is not waited for, and nothing is flushed on a
+//! connection to the wrong broker.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -17,7 +18,8 @@ use crate::pipeline::Close;
 
 /// The time allowed for the last bytes to leave.
 pub(super) const LINGER: Duration = Duration::from_secs(10);
-/// The time for which the peers of a client that awaits responses may keep sending after their sides were shut down.
+/// The time for which the peers of a client that awaits responses may keep sending after their
+/// sides were shut down.
 const PEER_LINGER: Duration = Duration::from_secs(2);
 
 /// A socket and its unsent bytes.
@@ -26,10 +28,12 @@ pub(super) struct Side<'a> {
     pub queue: &'a mut WriteQueue,
 }
 
-/// Flushes both queues for up to `linger`, then closes both sockets. `broker` is `None` if no broker was connected.
+/// Flushes both queues for up to `linger`, then closes both sockets. `broker` is `None` if no
+/// broker was connected.
 ///
-/// A client that `awaits_responses` may keep sending briefly. One that produces with `acks=0` notices the end only
-/// when a write fails, so its socket is closed at once: every record that it sends until then is lost.
+/// A client that `awaits_responses` may keep sending briefly. One that produces with `acks=0`
+/// notices the end only when a write fails, so its socket is closed at once: every record that it
+/// sends until then is lost.
 pub(super) async fn finish(
     close: &Close,
     client: Side<'_>,
@@ -47,8 +51,8 @@ pub(super) async fn finish(
     if matches!(close, Close::WrongBroker)
         || (matches!(close, Close::Unreachable { .. }) && to_client.is_empty())
     {
-        // A reset is closest to a refused connection. Some clients (franz-go) take an orderly close before the first
-        // response for missing TLS or SASL, and do not retry.
+        // A reset is closest to a refused connection. Some clients (franz-go) take an orderly close
+        // before the first response for missing TLS or SASL, and do not retry.
         let _ = client.tcp().set_zero_linger();
         return;
     }

@@ -1,9 +1,11 @@
 //! The responses that a client is waiting for, in the order of its requests.
 //!
-//! A broker answers one connection's requests in order, so a response that sizegate generates waits behind earlier ones.
+//! A broker answers one connection's requests in order, so a response that sizegate generates waits
+//! behind earlier ones.
 //!
-//! Invariant: there is exactly one entry per request that gets a response. A Produce request with `acks=0` has none.
-//! A split request has one for each part, between two markers, whatever its `acks`.
+//! Invariant: there is exactly one entry per request that gets a response. A Produce request with
+//! `acks=0` has none. A split request has one for each part, between two markers, whatever its
+//! `acks`.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -19,8 +21,9 @@ use crate::handshake::sasl::{SaslIdentity, TOKEN_HEAD};
 use crate::pipeline::{Orphans, Probe};
 use crate::produce::{Acks, ForwardedProduce, StoredTally};
 
-/// The number of requests in flight at which the client is no longer read. A broker handles one request at a time, so more
-/// than a few do not help. The limit keeps a flood of tiny requests from growing the queue.
+/// The number of requests in flight at which the client is no longer read. A broker handles one
+/// request at a time, so more than a few do not help. The limit keeps a flood of tiny requests from
+/// growing the queue.
 const MAX_IN_FLIGHT: usize = 4096;
 
 /// The amount of handler state at which the client is no longer read.
@@ -42,7 +45,8 @@ pub(super) struct Expected {
     /// The time at which the request was read.
     pub since: Instant,
     pub awaited: Awaited,
-    /// Whether the client loses nothing if it gets no response, because it repeats the request on its next connection.
+    /// Whether the client loses nothing if it gets no response, because it repeats the request on
+    /// its next connection.
     pub is_repeatable: bool,
 }
 
@@ -85,7 +89,8 @@ pub(super) enum Awaited {
     Sasl(SaslIdentity),
     /// A response that sizegate has generated. The broker sends none.
     Reply(Bytes),
-    /// The start of the responses to the parts of a split Produce request. The broker sends nothing for it.
+    /// The start of the responses to the parts of a split Produce request. The broker sends nothing
+    /// for it.
     PartsStart {
         acks: Acks,
     },
@@ -191,7 +196,8 @@ impl InFlight {
         matches!(next.awaited, Awaited::Produce(_)).then_some(next.request_bytes)
     }
 
-    /// Returns whether others wait for the memory of the parts that a divided batch has yet to send.
+    /// Returns whether others wait for the memory of the parts that a divided batch has yet to
+    /// send.
     pub(super) fn holds_contended_memory(&self) -> bool {
         self.expected
             .iter()
@@ -286,7 +292,8 @@ impl InFlight {
         expected
     }
 
-    /// Removes the next request, which the broker's response with this correlation id must belong to.
+    /// Removes the next request, which the broker's response with this correlation id must belong
+    /// to.
     pub(super) fn pop_answered(&mut self, correlation_id: i32) -> Result<Expected, Malformed> {
         let next = self.expected.front().ok_or(UNEXPECTED)?;
         match next.awaited {

@@ -1,4 +1,5 @@
-//! The parts of a session that both directions use: the two sockets, their queues, the handlers and the timers.
+//! The parts of a session that both directions use: the two sockets, their queues, the handlers and
+//! the timers.
 
 use std::task::{self, Poll};
 
@@ -13,7 +14,8 @@ use crate::clock;
 use crate::handshake::metadata::MetadataHead;
 use crate::pipeline::{ClientKind, Close, Context};
 
-/// Whether the client has given up its connection. An orderly close looks like a half-close until a response causes a reset.
+/// Whether the client has given up its connection. An orderly close looks like a half-close until a
+/// response causes a reset.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ClientState {
     #[default]
@@ -63,13 +65,15 @@ impl Link {
         }
     }
 
-    /// Learns the cluster and its brokers from a Metadata response, unless it belongs to another cluster.
+    /// Learns the cluster and its brokers from a Metadata response, unless it belongs to another
+    /// cluster.
     pub(super) fn learn(&mut self, head: MetadataHead) -> Result<(), Close> {
         self.upstream.learn(head, !self.handlers.sasl.is_used())
     }
 
-    /// Returns the state of the client's connection. It counts as open while it may hold requests with `acks=0`, which are
-    /// delivered in any case. `has_input` tells whether bytes have been read and not processed.
+    /// Returns the state of the client's connection. It counts as open while it may hold requests
+    /// with `acks=0`, which are delivered in any case. `has_input` tells whether bytes have been
+    /// read and not processed.
     pub(super) fn client_state(&self, has_input: bool) -> ClientState {
         let may_hold_records = match self.ctx.client_kind {
             ClientKind::Unknown => has_input || self.client.unread_bytes() > 0,

@@ -1,7 +1,9 @@
-//! Wakes a session when the brokers change, and tells it whether its port still stands for its broker.
+//! Wakes a session when the brokers change, and tells it whether its port still stands for its
+//! broker.
 //!
-//! Invariant: every wake-up counts as a change, so that the session registers its waker again. The channel also wakes a session
-//! without a new change, if that registers while the sender is still waking the others.
+//! Invariant: every wake-up counts as a change, so that the session registers its waker again. The
+//! channel also wakes a session without a new change, if that registers while the sender is still
+//! waking the others.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -41,7 +43,8 @@ impl Wake for Signal {
 }
 
 impl RouteWatch {
-    /// Creates a watch whose first check reports a change, because the brokers may have changed since `owner` was resolved.
+    /// Creates a watch whose first check reports a change, because the brokers may have changed
+    /// since `owner` was resolved.
     pub(super) fn new(changes: watch::Receiver<()>, port: Route, owner: Option<i32>) -> Self {
         Self {
             port,
@@ -52,7 +55,8 @@ impl RouteWatch {
         }
     }
 
-    /// Returns whether anything may have changed since the last [`RouteWatch::rearm`]. Costs one atomic load.
+    /// Returns whether anything may have changed since the last [`RouteWatch::rearm`]. Costs one
+    /// atomic load.
     #[inline]
     pub(super) fn has_changed(&self) -> bool {
         let signal = self.signal.as_ref();
@@ -98,7 +102,8 @@ mod tests {
     struct Idle {
         watch: Mutex<RouteWatch>,
         is_woken: AtomicBool,
-        /// Makes the next wake-up run the session at once, as another worker does while the sender is still waking others.
+        /// Makes the next wake-up run the session at once, as another worker does while the sender
+        /// is still waking others.
         runs_at_once: AtomicBool,
     }
 
@@ -126,8 +131,8 @@ mod tests {
 
     #[test]
     fn a_session_that_runs_while_a_change_is_being_announced_is_woken_by_the_next() {
-        // Tokio puts a waiter into one of eight lists at random, and wakes the lists in turn. In about half of the rounds, the
-        // session joins a list that has yet to be woken.
+        // Tokio puts a waiter into one of eight lists at random, and wakes the lists in turn. In
+        // about half of the rounds, the session joins a list that has yet to be woken.
         for round in 0..100 {
             let (sender, changes) = watch::channel(());
             let session = Arc::new(Idle {

@@ -1,4 +1,5 @@
-//! The life of one client connection: the poll loop, memory accounting, timeouts and the orderly close.
+//! The life of one client connection: the poll loop, memory accounting, timeouts and the orderly
+//! close.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -47,8 +48,8 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Serves a client until either side is done. `route` is the broker that `port` stood for when the client connected.
-    /// Returns the client's identity and the reason for the close.
+    /// Serves a client until either side is done. `route` is the broker that `port` stood for when
+    /// the client connected. Returns the client's identity and the reason for the close.
     pub(crate) async fn serve(
         shared: Arc<Shared>,
         stream: Stream,
@@ -140,14 +141,16 @@ impl Session {
                 Ok(false) => break,
             }
         }
-        // A client that has half-closed and a drain both wait until every response is written to its last byte.
+        // A client that has half-closed and a drain both wait until every response is written to
+        // its last byte.
         if self.requests.is_ending(&self.link) && self.waiting_on() == WaitingOn::Nothing {
             return Poll::Ready(self.requests.take_close(&self.link));
         }
         self.poll_timers(cx)
     }
 
-    /// Ends the session if it no longer leads to the broker that its client has addressed, or an ACL now denies the client.
+    /// Ends the session if it no longer leads to the broker that its client has addressed, or an
+    /// ACL now denies the client.
     #[cold]
     fn check_route(&mut self, cx: &mut task::Context<'_>) -> Result<(), Close> {
         self.route_watch.rearm(cx);
@@ -158,14 +161,16 @@ impl Session {
             return Err(Close::PortReassigned);
         }
         if self.link.upstream.is_at_old_address(shared) {
-            // The old address may still lead to the broker, which then answers the requests in flight.
+            // The old address may still lead to the broker, which then answers the requests in
+            // flight.
             self.is_at_old_address = true;
             self.requests.drain(&self.link);
         }
         Ok(())
     }
 
-    /// Charges the session's state to the budget. The topic cache only saves time, so it is dropped when memory is low.
+    /// Charges the session's state to the budget. The topic cache only saves time, so it is dropped
+    /// when memory is low.
     fn account(&mut self) {
         let link = &mut self.link;
         (link.handlers.produce).forget_errors(
@@ -189,12 +194,12 @@ impl Session {
         self.account.cover(budget, state_bytes);
     }
 
-    /// Returns who must act next. Half-closes, drains and the idle timeout all use this one definition, so that no response
-    /// is cut off between two of its pieces.
+    /// Returns who must act next. Half-closes, drains and the idle timeout all use this one
+    /// definition, so that no response is cut off between two of its pieces.
     fn waiting_on(&self) -> WaitingOn {
         let Link { out, handlers, .. } = &self.link;
-        // A request behind a blocked write or a probe can wait for as long as the broker does, so the broker's timeout must
-        // apply.
+        // A request behind a blocked write or a probe can wait for as long as the broker does, so
+        // the broker's timeout must apply.
         let is_working = self.requests.is_waiting() || handlers.produce.is_working();
         if (is_working && out.to_broker.is_empty() && !out.in_flight.has_probe())
             || self.responses.is_waiting()
@@ -222,7 +227,8 @@ impl Session {
             || blocked::is_filling(&self.link, &self.responses)
     }
 
-    /// Returns the interval at which a blocked connection is checked. Within a limit, its sockets are measured each time.
+    /// Returns the interval at which a blocked connection is checked. Within a limit, its sockets
+    /// are measured each time.
     fn blocked_interval(&self) -> Duration {
         let limit_bytes = self.link.ctx.shared.memory.limit_bytes;
         limit_bytes.map_or(CHECK_INTERVAL, |_| STALL_CHECK_INTERVAL)
@@ -307,8 +313,9 @@ impl Session {
         blocked
     }
 
-    /// Names the likely cause if the broker closed the connection: a missing login, or a large Produce request. If the
-    /// broker's request limit is known, that limit was already enforced and is not the cause.
+    /// Names the likely cause if the broker closed the connection: a missing login, or a large
+    /// Produce request. If the broker's request limit is known, that limit was already enforced and
+    /// is not the cause.
     fn refine_close(&self, close: Close) -> Close {
         let Link { ctx, out, .. } = &self.link;
         let close = match close {
@@ -337,8 +344,9 @@ impl Session {
 
     /// Drops all unfinished work and frees its memory, before the last bytes are flushed.
     ///
-    /// The objects of unfinished requests are counted as orphans: those on which the broker closed the connection, and
-    /// those that were never forwarded, which count themselves when they are dropped.
+    /// The objects of unfinished requests are counted as orphans: those on which the broker closed
+    /// the connection, and those that were never forwarded, which count themselves when they are
+    /// dropped.
     fn release(&mut self, close: &Close) {
         let Link {
             ctx, out, handlers, ..

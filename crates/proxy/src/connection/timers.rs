@@ -1,7 +1,7 @@
 //! The single timer at which a session is checked, and the time since its last activity.
 //!
-//! Invariant: whenever the session waits, the timer is set no later than its timeout. The timer is not reset for each
-//! message. When it fires, it is set again for the remaining time.
+//! Invariant: whenever the session waits, the timer is set no later than its timeout. The timer is
+//! not reset for each message. When it fires, it is set again for the remaining time.
 
 use std::future::Future as _;
 use std::pin::Pin;
@@ -14,9 +14,11 @@ use tokio::time::Sleep;
 use super::write_queue::WriteQueue;
 use crate::clock;
 
-/// The interval at which an incomplete head is checked, and a blocked connection in a process without a memory limit.
+/// The interval at which an incomplete head is checked, and a blocked connection in a process
+/// without a memory limit.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval of the checks during an upload or a drain, and of a blocked connection within a memory limit.
+/// The interval of the checks during an upload or a drain, and of a blocked connection within a
+/// memory limit.
 pub(super) const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The party that must act next for a session to make progress.
@@ -67,7 +69,8 @@ impl Timers {
         self.last_activity = clock::now();
     }
 
-    /// Records the bytes that a TLS client has sent within a request. They are progress even before their record is complete.
+    /// Records the bytes that a TLS client has sent within a request. They are progress even before
+    /// their record is complete.
     pub(super) fn on_encrypted(&mut self, total_bytes: usize) {
         if std::mem::replace(&mut self.seen_encrypted, total_bytes) != total_bytes {
             self.on_activity();

@@ -1,7 +1,8 @@
 //! Follows each of a client's requests to its end, for the log's `trace` level.
 //!
-//! A request is listed here from its first bytes. [`super::in_flight`] does not fit, because it lists the requests that the
-//! broker receives: the parts of a split one and sizegate's probes, but none that is still queued or has `acks=0`.
+//! A request is listed here from its first bytes. [`super::in_flight`] does not fit, because it
+//! lists the requests that the broker receives: the parts of a split one and sizegate's probes, but
+//! none that is still queued or has `acks=0`.
 //!
 //! Invariant: nothing of a SASL message is kept, not even its size.
 
@@ -36,7 +37,8 @@ pub(super) struct Trace {
     ended: Vec<(Traced, Ending, Duration)>,
     /// The position in the client's byte stream at which the next response starts.
     response_start: u64,
-    /// The time at which the client closed. Its requests still get their verdicts, but no later response counts as an answer.
+    /// The time at which the client closed. Its requests still get their verdicts, but no later
+    /// response counts as an answer.
     client_closed: Option<Instant>,
 }
 
@@ -122,7 +124,8 @@ impl Trace {
         partitions: Option<PartitionCounts>,
         client_waits: bool,
     ) {
-        // The undecided requests are the last ones. A request that began before the level was raised is not listed.
+        // The undecided requests are the last ones. A request that began before the level was
+        // raised is not listed.
         let is_undecided = |traced: &Traced| {
             traced.stage != Stage::Decided
                 && traced.head.is_some_and(|it| it.api_key == api::PRODUCE)
@@ -146,8 +149,9 @@ impl Trace {
         }
     }
 
-    /// Records that the client has been sent `sent_bytes` at the end of a response. Nothing is answered if no bytes were added,
-    /// as after the response to a part. Without a correlation id, the response is to the oldest request.
+    /// Records that the client has been sent `sent_bytes` at the end of a response. Nothing is
+    /// answered if no bytes were added, as after the response to a part. Without a correlation id,
+    /// the response is to the oldest request.
     pub(super) fn end_response(&mut self, correlation_id: Option<i32>, sent_bytes: u64) {
         let start = std::mem::replace(&mut self.response_start, sent_bytes);
         let response_bytes = sent_bytes.saturating_sub(start);

@@ -1,12 +1,12 @@
 //! Connects a session to the broker that its client has addressed.
 //!
-//! If neither the cache nor the control plane has that broker's address, the session connects to a bootstrap broker as a
-//! substitute. The client logs in there, and a probe fetches the broker list before the client sees the result.
-//! The session continues if the
-//! substitute is the right broker, and otherwise closes so that the client reconnects. A login is never replayed.
+//! If neither the cache nor the control plane has that broker's address, the session connects to a
+//! bootstrap broker as a substitute. The client logs in there, and a probe fetches the broker list
+//! before the client sees the result. The session continues if the substitute is the right broker,
+//! and otherwise closes so that the client reconnects. A login is never replayed.
 //!
-//! Invariants: a broker is connected only when there are bytes to send, and this proxy never connects to itself. A
-//! substitute receives only ApiVersions, SASL and the probe.
+//! Invariants: a broker is connected only when there are bytes to send, and this proxy never
+//! connects to itself. A substitute receives only ApiVersions, SASL and the probe.
 
 use std::future::Future;
 use std::io;
@@ -29,16 +29,17 @@ use crate::handshake::metadata::MetadataHead;
 use crate::pipeline::{Close, Context};
 use crate::shared::Shared;
 
-/// The time allowed for connecting, across all addresses that are tried. It exceeds the connector's own timeouts for TCP
-/// and TLS, so that it does not cut a slow handshake short.
+/// The time allowed for connecting, across all addresses that are tried. It exceeds the connector's
+/// own timeouts for TCP and TLS, so that it does not cut a slow handshake short.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The part of that time for an address that may be obsolete. It leaves time to try a substitute.
 const DOUBTFUL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for which a broker that refuses connections, or whose name is unknown, is retried.
-/// The client's connection is already accepted, so the client would come back without its own backoff. The Java client
-/// allows a connection 10 s (`socket.connection.setup.timeout.ms`).
+/// The time for which a broker that refuses connections, or whose name is unknown, is retried. The
+/// client's connection is already accepted, so the client would come back without its own backoff.
+/// The Java client allows a connection 10 s (`socket.connection.setup.timeout.ms`).
 const RETRY_TIME: Duration = Duration::from_secs(8);
-/// The range of the backoff, which equals that of Kafka's clients (`reconnect.backoff.ms` and `reconnect.backoff.max.ms`).
+/// The range of the backoff, which equals that of Kafka's clients (`reconnect.backoff.ms` and
+/// `reconnect.backoff.max.ms`).
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The age up to which a broker list is not fetched again after a failed connection.
@@ -78,8 +79,8 @@ impl Upstream {
         }
     }
 
-    /// Fails if the replica has moved to another cluster. Call it before each write: a request or response may have been
-    /// rewritten for the new cluster.
+    /// Fails if the replica has moved to another cluster. Call it before each write: a request or
+    /// response may have been rewritten for the new cluster.
     #[inline]
     pub(super) fn check_cluster(&mut self) -> Result<(), Close> {
         if self.session.is_obsolete() {
@@ -103,7 +104,8 @@ impl Upstream {
         (node_id.zip(address)).is_some_and(|(id, at)| shared.cluster.has_node_left(id, at))
     }
 
-    /// Learns the cluster and its brokers from a Metadata response, unless it belongs to another cluster.
+    /// Learns the cluster and its brokers from a Metadata response, unless it belongs to another
+    /// cluster.
     pub(super) fn learn(&mut self, head: MetadataHead, is_anonymous: bool) -> Result<(), Close> {
         let server = self.address.as_ref().ok_or(Close::WrongBroker)?;
         let learned = (self.session).learn(server, head.cluster_id, head.brokers, is_anonymous);
@@ -126,8 +128,8 @@ impl Upstream {
         }
     }
 
-    /// Rules out a substitute, because a request for the route's own broker is about to be queued. Returns `false` if
-    /// that takes a probe and [`Upstream::confirm_broker`].
+    /// Rules out a substitute, because a request for the route's own broker is about to be queued.
+    /// Returns `false` if that takes a probe and [`Upstream::confirm_broker`].
     pub(super) fn commit_to_broker(&mut self, shared: &Shared) -> bool {
         if !self.is_committed && matches!(self.connection, Connection::NotStarted) {
             self.is_committed = address_of(self.route, shared).is_some();
@@ -135,7 +137,8 @@ impl Upstream {
         self.is_committed
     }
 
-    /// Checks, after a probe has fetched the broker list, that a substitute is in fact the route's broker.
+    /// Checks, after a probe has fetched the broker list, that a substitute is in fact the route's
+    /// broker.
     #[cold]
     pub(super) fn confirm_broker(&mut self, shared: &Shared) -> Result<(), Close> {
         if !self.is_committed {
@@ -198,7 +201,8 @@ impl Upstream {
         self.window.wide_bytes()
     }
 
-    /// Takes the socket of a session that has ended. Its wide slot stays taken until `self` is dropped.
+    /// Takes the socket of a session that has ended. Its wide slot stays taken until `self` is
+    /// dropped.
     pub(super) fn take_stream(&mut self) -> Option<Stream> {
         match std::mem::replace(&mut self.connection, Connection::NotStarted) {
             Connection::Open(stream) => Some(stream),
@@ -224,7 +228,8 @@ impl Upstream {
         ctx: &Context,
     ) -> Result<(), Close> {
         if let Connection::NotStarted = self.connection {
-            // This proxy registers its own upstream connections before they send a byte, so a loop is detectable here.
+            // This proxy registers its own upstream connections before they send a byte, so a loop
+            // is detectable here.
             let own = ctx.shared.connector.own();
             if let (Ok(peer), Ok(local)) = (client.tcp().peer_addr(), client.tcp().local_addr())
                 && own.is_upstream(peer, local)
@@ -279,7 +284,8 @@ impl Upstream {
     }
 }
 
-/// Connects to the route's broker, with retries. `greeting` is the client's first request, if it may be sent more than once.
+/// Connects to the route's broker, with retries. `greeting` is the client's first request, if it
+/// may be sent more than once.
 async fn connect(
     shared: Arc<Shared>,
     route: Route,
@@ -328,7 +334,8 @@ async fn connect_once(
     })
 }
 
-/// Connects to the route's broker. Returns `None` if its address must be learned through a substitute.
+/// Connects to the route's broker. Returns `None` if its address must be learned through a
+/// substitute.
 async fn connect_to_node(
     shared: &Shared,
     route: Route,

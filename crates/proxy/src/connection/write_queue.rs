@@ -1,8 +1,10 @@
-//! Queues the bytes for one peer in order, together with the budget that they hold. Spliced bytes wait in a pipe.
+//! Queues the bytes for one peer in order, together with the budget that they hold. Spliced bytes
+//! wait in a pipe.
 //!
-//! The queue of a client that does not read is bounded: its session stops reading requests above a backlog limit, and
-//! reads no more from the broker until the queue is written. If the client accepts no byte for `listener.idle_timeout`,
-//! its connection is closed. [`super::blocked`] closes it earlier if memory is short.
+//! The queue of a client that does not read is bounded: its session stops reading requests above a
+//! backlog limit, and reads no more from the broker until the queue is written. If the client
+//! accepts no byte for `listener.idle_timeout`, its connection is closed. [`super::blocked`] closes
+//! it earlier if memory is short.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -112,13 +114,14 @@ impl WriteQueue {
         }
     }
 
-    /// Tells the kernel whether more bytes follow immediately, so that it can send them together with the queued ones.
+    /// Tells the kernel whether more bytes follow immediately, so that it can send them together
+    /// with the queued ones.
     pub(super) const fn set_more(&mut self, has_more: bool) {
         self.has_more = has_more;
     }
 
-    /// Splices up to `max_bytes` from `from` into the queue, and yields 0 at the end of the stream. Returns `None` if
-    /// the queue is not empty or no pipe is available.
+    /// Splices up to `max_bytes` from `from` into the queue, and yields 0 at the end of the stream.
+    /// Returns `None` if the queue is not empty or no pipe is available.
     pub(super) fn poll_fill(
         &mut self,
         from: &TcpStream,
@@ -167,7 +170,8 @@ impl WriteQueue {
         ready!(self.poll_drain(to, cx))?;
         while !self.pieces.is_empty() {
             let written = match self.pieces.front() {
-                // Only a single piece is corked: several may include a complete message, which must not be delayed.
+                // Only a single piece is corked: several may include a complete message, which must
+                // not be delayed.
                 Some(single) if self.pieces.len() == 1 && self.has_more => {
                     ready!(to.poll_write_more(cx, single))?
                 }

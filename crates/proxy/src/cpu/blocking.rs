@@ -3,8 +3,8 @@
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
 
-/// Runs `job` on a blocking thread of `runtime`. A simulation has no threads, and instead takes the time that processing
-/// `bytes` would.
+/// Runs `job` on a blocking thread of `runtime`. A simulation has no threads, and instead takes the
+/// time that processing `bytes` would.
 #[cfg_attr(
     not(test),
     expect(unused_variables, reason = "only a simulation uses `bytes`")

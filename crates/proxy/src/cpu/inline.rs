@@ -1,7 +1,8 @@
 //! Work on a connection's own worker, which keeps the data in its cache and saves two wake-ups.
 //!
-//! A connection that has done a slice of such work waits for its turn before it does more. The worker grants one turn at a
-//! time and polls its sockets before each, so a small request waits for one turn however many connections are busy.
+//! A connection that has done a slice of such work waits for its turn before it does more. The
+//! worker grants one turn at a time and polls its sockets before each, so a small request waits for
+//! one turn however many connections are busy.
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
@@ -14,8 +15,8 @@ use sizegate_protocol::inspect::Scratch;
 
 use crate::memory::resources::INLINE_MEMORY_BYTES;
 
-/// The most that is decoded inline for one request or response: about half a millisecond of lz4. It covers a batch of Kafka's
-/// default maximum size.
+/// The most that is decoded inline for one request or response: about half a millisecond of lz4. It
+/// covers a batch of Kafka's default maximum size.
 pub(crate) const MAX_INLINE_BYTES: u64 = 1280 * 1024;
 
 /// The work that a connection may start without a turn.
@@ -36,7 +37,8 @@ pub(crate) fn use_scratch(scratch: SharedScratch) {
     SCRATCH.set(scratch);
 }
 
-/// Runs `work` with this thread's decoders. A decode that needs more than [`INLINE_MEMORY_BYTES`] is given up.
+/// Runs `work` with this thread's decoders. A decode that needs more than [`INLINE_MEMORY_BYTES`]
+/// is given up.
 pub(crate) fn with_scratch<T>(work: impl FnOnce(&mut Scratch) -> T) -> T {
     SCRATCH.with_borrow(|scratch| {
         let mut scratch = scratch.lock();
@@ -66,7 +68,8 @@ pub(super) async fn try_run<T>(bytes: u64, work: &mut impl FnMut(&mut Scratch) -
     with_inline_allowance(work)
 }
 
-/// Runs `work` with this thread's decoders. Returns `None` if it decodes more than [`MAX_INLINE_BYTES`].
+/// Runs `work` with this thread's decoders. Returns `None` if it decodes more than
+/// [`MAX_INLINE_BYTES`].
 pub(crate) fn with_inline_allowance<T>(work: impl FnOnce(&mut Scratch) -> T) -> Option<T> {
     with_scratch(|scratch| {
         scratch
@@ -115,8 +118,8 @@ impl Turns {
         self.waiting.is_some()
     }
 
-    /// Completes when the connection's turn has come. It must be polled whenever the connection is, because the other
-    /// connections' turns follow it.
+    /// Completes when the connection's turn has come. It must be polled whenever the connection is,
+    /// because the other connections' turns follow it.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(waiting) = &mut self.waiting {
             ready!(waiting.as_mut().poll(cx));

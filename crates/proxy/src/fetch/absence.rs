@@ -1,16 +1,19 @@
 //! Measures how long a consumer stays away between a response and its next request for records.
 //!
-//! Only a Fetch or ShareFetch request that asks for records ends an absence, and only its response starts one.
+//! Only a Fetch or ShareFetch request that asks for records ends an absence, and only its response
+//! starts one.
 //!
-//! A consumer with long absences would return only after its values have left the cache, or after its locks have expired.
-//! After an absence of one second or more, a response therefore waits for its values even if it has other partitions' records.
-//! It waits for a tenth of the absence, and at most four seconds. A ShareFetch waits at most half of the lock duration that
-//! remains after the absence is subtracted.
+//! A consumer with long absences would return only after its values have left the cache, or after
+//! its locks have expired. After an absence of one second or more, a response therefore waits for
+//! its values even if it has other partitions' records. It waits for a tenth of the absence, and at
+//! most four seconds. A ShareFetch waits at most half of the lock duration that remains after the
+//! absence is subtracted.
 //!
 //! The wait is not extended for:
 //!
 //! * reads that have all failed;
-//! * a Fetch response with one partition's records, because kafka-go's `MaxWait` is also its timeout;
+//! * a Fetch response with one partition's records, because kafka-go's `MaxWait` is also its
+//!   timeout;
 //! * a redelivered record, because a share consumer that releases records would make no progress.
 
 use std::time::{Duration, Instant};

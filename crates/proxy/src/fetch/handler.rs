@@ -1,4 +1,5 @@
-//! The entry points of the fetch pipeline, in the order in which a request and its response reach them.
+//! The entry points of the fetch pipeline, in the order in which a request and its response reach
+//! them.
 //!
 //! Invariant: a connection that consumes nothing allocates nothing here.
 
@@ -23,7 +24,8 @@ use crate::clock;
 use crate::handshake::topic_lookup;
 use crate::pipeline::{Close, Context, Flow, Outbox, Request};
 
-/// Handles one connection's Fetch and ShareFetch requests, and observes the requests that position a consumer.
+/// Handles one connection's Fetch and ShareFetch requests, and observes the requests that position
+/// a consumer.
 #[derive(Default)]
 pub(crate) struct FetchHandler {
     /// `None` until the client consumes.
@@ -44,7 +46,8 @@ pub(crate) enum ForwardedFetch {
 }
 
 impl FetchHandler {
-    /// Records and forwards a Fetch request. With a claim check, it lowers the limits of partitions that return tickets.
+    /// Records and forwards a Fetch request. With a claim check, it lowers the limits of partitions
+    /// that return tickets.
     pub(crate) fn on_fetch(
         &mut self,
         request: Request,
@@ -111,8 +114,8 @@ impl FetchHandler {
         Flow::Continue
     }
 
-    /// Tracks a request for the claim check, and lowers the limits in `frame` if its response is expected to be
-    /// inspected. Returns `None` if its fetch session is unknown.
+    /// Tracks a request for the claim check, and lowers the limits in `frame` if its response is
+    /// expected to be inspected. Returns `None` if its fetch session is unknown.
     fn track(
         &mut self,
         layout: &fetch_request::FetchRequestLayout,
@@ -141,7 +144,8 @@ impl FetchHandler {
         Ok(Some(tracked))
     }
 
-    /// Forwards a ShareFetch request. With a claim check, it limits or pauses the partitions whose records may be tickets.
+    /// Forwards a ShareFetch request. With a claim check, it limits or pauses the partitions whose
+    /// records may be tickets.
     pub(crate) fn on_share_fetch(
         &mut self,
         request: Request,
@@ -213,7 +217,8 @@ impl FetchHandler {
         }
     }
 
-    /// Starts a response that streams through. `can_splice` tells whether records can bypass this process.
+    /// Starts a response that streams through. `can_splice` tells whether records can bypass this
+    /// process.
     pub(crate) fn begin_response(
         &mut self,
         kind: TailKind,
@@ -225,7 +230,8 @@ impl FetchHandler {
         ResponseStream::new(kind, version, frame_bytes, can_splice, consumer)
     }
 
-    /// Observes the next bytes of a streamed response, and passes the bytes for the client to `emit`.
+    /// Observes the next bytes of a streamed response, and passes the bytes for the client to
+    /// `emit`.
     pub(crate) fn stream_response(
         &mut self,
         stream: &mut ResponseStream,
@@ -328,8 +334,8 @@ impl FetchHandler {
 }
 
 impl ForwardedFetch {
-    /// Returns whether the response that is starting must be buffered. The rules and the topics that hold tickets may have
-    /// changed while the request was waiting at the broker.
+    /// Returns whether the response that is starting must be buffered. The rules and the topics
+    /// that hold tickets may have changed while the request was waiting at the broker.
     pub(crate) fn needs_rewrite(&mut self, ctx: &mut Context) -> Result<bool, Close> {
         ctx.refresh_topics();
         match self {

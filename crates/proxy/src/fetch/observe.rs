@@ -1,5 +1,6 @@
-//! Observes what one consumer is served: batch sizes by topic, batches that exceed the consumer's own limits, and large
-//! batches that it does not get past. Observation never changes, delays or rejects a Fetch.
+//! Observes what one consumer is served: batch sizes by topic, batches that exceed the consumer's
+//! own limits, and large batches that it does not get past. Observation never changes, delays or
+//! rejects a Fetch.
 
 mod sampling;
 mod stuck;
@@ -35,7 +36,8 @@ pub(super) struct Consumer {
 pub(super) struct FetchObserver {
     /// The request that is streaming through, if it shows how the consumer arrived at its offset.
     position_request: Option<ConsumerRequest>,
-    /// The number of unanswered Fetch requests. With more than one, the next response does not answer the latest.
+    /// The number of unanswered Fetch requests. With more than one, the next response does not
+    /// answer the latest.
     in_flight: usize,
     response: ResponseReader,
     sizes: TopicSizes,
@@ -51,8 +53,8 @@ pub(super) enum ResponseChunk<'a> {
     Spliced(usize),
 }
 
-/// The batch sizes of the current topic. They are added to its histogram together, because a response can contain ten
-/// thousand small batches.
+/// The batch sizes of the current topic. They are added to its histogram together, because a
+/// response can contain ten thousand small batches.
 #[derive(Debug, Default)]
 struct TopicSizes {
     topic: Option<ServedTopic>,
@@ -87,7 +89,8 @@ impl FetchObserver {
         self.in_flight = self.in_flight.saturating_add(1);
     }
 
-    /// Starts reading a request that shows how the consumer arrived at its offset, such as JoinGroup or ListOffsets.
+    /// Starts reading a request that shows how the consumer arrived at its offset, such as
+    /// JoinGroup or ListOffsets.
     pub(super) fn begin_position_request(&mut self, request: ConsumerRequest) {
         self.position_request = Some(request);
     }
@@ -194,8 +197,8 @@ struct BatchVisitor<'a> {
 }
 
 impl BatchVisitor<'_> {
-    /// Reports a partition's first batch if it is oversized or its consumer is stuck at it. Returns whether the later
-    /// batches must be checked for a large one.
+    /// Reports a partition's first batch if it is oversized or its consumer is stuck at it. Returns
+    /// whether the later batches must be checked for a large one.
     fn check_first_batch(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) -> bool {
         let (Some(session), Some(ServedTopic::Known(handle))) =
             (&mut self.session, &self.sizes.topic)
@@ -264,8 +267,8 @@ impl ResponseVisitor for BatchVisitor<'_> {
     }
 
     fn first(&mut self, topic: TopicKey<'_>, partition: i32, wire_bytes: u64) -> bool {
-        // Both must run. A consumer that has just arrived at an offset may get stuck at a later batch, so that
-        // partition is read even if the response is not sampled.
+        // Both must run. A consumer that has just arrived at an offset may get stuck at a later
+        // batch, so that partition is read even if the response is not sampled.
         self.sampler.on_first_batch(wire_bytes)
             | self.check_first_batch(topic, partition, wire_bytes)
     }

@@ -1,8 +1,9 @@
-//! Walks a Fetch or ShareFetch response: reports its batches to the observer, and rewrites the broker addresses that may
-//! follow the records (KIP-951). That part of the response is called its tail.
+//! Walks a Fetch or ShareFetch response: reports its batches to the observer, and rewrites the
+//! broker addresses that may follow the records (KIP-951). That part of the response is called its
+//! tail.
 //!
-//! A streamed response's length prefix is sent before its tail arrives, so the tail must keep its length. A response that
-//! arrives in one piece is rewritten exactly.
+//! A streamed response's length prefix is sent before its tail arrives, so the tail must keep its
+//! length. A response that arrives in one piece is rewritten exactly.
 
 use bytes::Bytes;
 use sizegate_protocol::count::{Count as _, total};
@@ -23,7 +24,8 @@ const TRUNCATED: Malformed = Malformed::new("response_length", MalformedReason::
 pub(crate) struct ResponseStream {
     /// `None` after a parse error in a response without a tail, which is forwarded anyway.
     walker: Option<Walker>,
-    /// The bytes of the response head at the start of the next chunk. The first chunk contains all of them.
+    /// The bytes of the response head at the start of the next chunk. The first chunk contains all
+    /// of them.
     head_bytes: usize,
     /// The part of the tail that has arrived, if this version has one.
     tail: Option<(TailKind, Vec<u8>)>,

@@ -1,11 +1,14 @@
-//! Tracks the partitions that one connection fetches, including incremental fetch sessions (KIP-227).
+//! Tracks the partitions that one connection fetches, including incremental fetch sessions
+//! (KIP-227).
 //!
-//! A full request lists every partition. An incremental request lists only the partitions that changed and those to
-//! forget, so the others keep their offsets and limits. Both the observers and the claim check read this state.
+//! A full request lists every partition. An incremental request lists only the partitions that
+//! changed and those to forget, so the others keep their offsets and limits. Both the observers and
+//! the claim check read this state.
 //!
-//! The first [`MAX_HISTORIES`] partitions also have a history, in which the observers keep what they have seen. Such a
-//! partition stays in the table after it has left the session, until its slot is needed. A consumer that resumes a
-//! partition therefore keeps its history, and one that sends only full requests causes no allocations.
+//! The first [`MAX_HISTORIES`] partitions also have a history, in which the observers keep what
+//! they have seen. Such a partition stays in the table after it has left the session, until its
+//! slot is needed. A consumer that resumes a partition therefore keeps its history, and one that
+//! sends only full requests causes no allocations.
 //!
 //! | Method | Used for | Partitions beyond [`MAX_HISTORIES`] |
 //! |---|---|---|
@@ -27,7 +30,8 @@ use sizegate_protocol::wire::fetch_request::{
 use sizegate_protocol::wire::produce::{MAX_ENTRIES, TopicKey};
 use sizegate_protocol::wire::{Malformed, MalformedReason};
 
-/// The maximum number of partitions with a history. For any others, the observers count only batch sizes.
+/// The maximum number of partitions with a history. For any others, the observers count only batch
+/// sizes.
 const MAX_HISTORIES: usize = 1_000;
 /// The slot of a partition without a history.
 const NO_SLOT: u16 = u16::MAX;
@@ -44,7 +48,8 @@ pub(super) trait History: Default {
 /// The fetch session of one connection.
 #[derive(Debug, Default)]
 pub(super) struct FetchSession<H> {
-    /// Shared with the tracked requests in flight, and copied only if another request arrives before their responses.
+    /// Shared with the tracked requests in flight, and copied only if another request arrives
+    /// before their responses.
     table: Arc<PartitionTable>,
     histories: Histories<H>,
     state: State,
@@ -110,7 +115,8 @@ pub(super) struct PartitionState {
     pub max_bytes: i32,
     /// The generation in which the partition was last requested.
     generation: u64,
-    /// Whether an incremental request of that generation has removed the partition from the session.
+    /// Whether an incremental request of that generation has removed the partition from the
+    /// session.
     is_forgotten: bool,
     /// The index of its history, or [`NO_SLOT`].
     slot: u16,
@@ -135,8 +141,9 @@ enum Coverage {
 }
 
 impl<H: History> FetchSession<H> {
-    /// Applies a request for the observers only. The request is ignored while a tracked session is open on the same
-    /// connection, because it must not change what the claim check knows of that session.
+    /// Applies a request for the observers only. The request is ignored while a tracked session is
+    /// open on the same connection, because it must not change what the claim check knows of that
+    /// session.
     pub(super) fn observe(&mut self, layout: &FetchRequestLayout, frame: &[u8]) {
         self.is_latest_ignored = self.state != State::Closed;
         if !self.is_latest_ignored {
@@ -144,8 +151,9 @@ impl<H: History> FetchSession<H> {
         }
     }
 
-    /// Applies a request completely, and returns a snapshot of the session that later requests do not change. Returns
-    /// `None`, and ignores the request, if it continues a session that this connection has not seen.
+    /// Applies a request completely, and returns a snapshot of the session that later requests do
+    /// not change. Returns `None`, and ignores the request, if it continues a session that this
+    /// connection has not seen.
     ///
     /// # Errors
     /// Fails if the session has more than [`MAX_ENTRIES`] topics or partitions.
@@ -370,7 +378,8 @@ impl PartitionTable {
         }
     }
 
-    /// Updates the leading `entries` that are already in the table, with a single topic lookup, and returns the rest.
+    /// Updates the leading `entries` that are already in the table, with a single topic lookup, and
+    /// returns the rest.
     fn update_stored<'a, H: History>(
         &mut self,
         key: TopicKey<'_>,
@@ -421,8 +430,8 @@ impl PartitionTable {
         topic
     }
 
-    /// Returns a free history slot, or [`NO_SLOT`]. When all are taken, the partitions of earlier generations are
-    /// evicted, at most once per generation.
+    /// Returns a free history slot, or [`NO_SLOT`]. When all are taken, the partitions of earlier
+    /// generations are evicted, at most once per generation.
     fn allocate_slot<H: History>(&mut self, histories: &mut Histories<H>) -> u16 {
         let generation = self.generation;
         if histories.is_full() && histories.evicted_in != generation {
@@ -437,8 +446,8 @@ impl PartitionTable {
         histories.allocate().unwrap_or(NO_SLOT)
     }
 
-    /// Removes the partitions that `keep` rejects, which must not be in the session, and the topics that are then
-    /// neither in the session nor have partitions.
+    /// Removes the partitions that `keep` rejects, which must not be in the session, and the topics
+    /// that are then neither in the session nor have partitions.
     #[cold]
     fn retain(&mut self, mut keep: impl FnMut(&PartitionState) -> bool) {
         let generation = self.generation;

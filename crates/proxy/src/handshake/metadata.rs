@@ -1,7 +1,9 @@
-//! Reads Metadata responses: first the brokers and the cluster id, and then the topics as the rest streams past.
+//! Reads Metadata responses: first the brokers and the cluster id, and then the topics as the rest
+//! streams past.
 //!
-//! This tells the control plane about new topics before its next refresh. Where it cannot log in or has no permission to
-//! ask, this is the only way to learn them. Invariant: reading the topics never delays or fails a response.
+//! This tells the control plane about new topics before its next refresh. Where it cannot log in or
+//! has no permission to ask, this is the only way to learn them. Invariant: reading the topics
+//! never delays or fails a response.
 
 use std::cell::RefCell;
 
@@ -31,7 +33,8 @@ pub(crate) struct MetadataHead {
 }
 
 impl MetadataHead {
-    /// Reads the brokers and the cluster id from the first bytes of a frame. Returns `None` if they are incomplete.
+    /// Reads the brokers and the cluster id from the first bytes of a frame. Returns `None` if they
+    /// are incomplete.
     pub(crate) fn read(prefix: &[u8], version: i16) -> Result<Option<Self>, Malformed> {
         let incomplete = || {
             if prefix.len() > MAX_ADDRESS_BYTES {
@@ -88,8 +91,8 @@ pub(crate) struct MetadataTap {
 }
 
 impl MetadataTap {
-    /// Starts reading the bytes after the broker list. Returns `None` if there is nothing to learn from them: without ids,
-    /// the topics add nothing to what a working control plane reads.
+    /// Starts reading the bytes after the broker list. Returns `None` if there is nothing to learn
+    /// from them: without ids, the topics add nothing to what a working control plane reads.
     pub(crate) fn new(
         cluster: &Cluster,
         version: i16,

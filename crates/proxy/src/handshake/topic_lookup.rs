@@ -1,8 +1,9 @@
-//! Looks up unknown topics on the client's own connection: ids always, because sizegate's login may not be allowed to describe
-//! their topics, and names while the control plane cannot log in.
+//! Looks up unknown topics on the client's own connection: ids always, because sizegate's login may
+//! not be allowed to describe their topics, and names while the control plane cannot log in.
 //!
-//! A client may get all its metadata through other replicas, so waiting for a Metadata response to pass is not enough.
-//! The broker answers with the client's permissions, which include Describe on every topic that it may read or write.
+//! A client may get all its metadata through other replicas, so waiting for a Metadata response to
+//! pass is not enough. The broker answers with the client's permissions, which include Describe on
+//! every topic that it may read or write.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,10 +16,12 @@ use uuid::Uuid;
 
 use crate::pipeline::{Context, Outbox, Probe};
 
-/// The minimum interval between a consumer's lookups. It may keep fetching from a topic that was deleted.
+/// The minimum interval between a consumer's lookups. It may keep fetching from a topic that was
+/// deleted.
 const CONSUMER_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks up topics by id. The result completes once the cache has the broker's answer; `None` means that nothing was sent.
+/// Looks up topics by id. The result completes once the cache has the broker's answer; `None` means
+/// that nothing was sent.
 pub(crate) fn by_id<S>(
     ids: &[Uuid],
     ctx: &Context,
@@ -35,7 +38,8 @@ pub(crate) fn by_id<S>(
     Some(answer)
 }
 
-/// Looks up the unknown topics among `names` like [`by_id`], but only while the control plane cannot.
+/// Looks up the unknown topics among `names` like [`by_id`], but only while the control plane
+/// cannot.
 pub(crate) fn by_name<S>(
     names: &[Arc<str>],
     ctx: &Context,
@@ -55,8 +59,9 @@ pub(crate) fn by_name<S>(
     Some(answer)
 }
 
-/// Looks up the ids that this connection's Fetch or ShareFetch requests could not resolve. Call it before the request is
-/// queued: the broker responds in order, so the names are then known when the records arrive.
+/// Looks up the ids that this connection's Fetch or ShareFetch requests could not resolve. Call it
+/// before the request is queued: the broker responds in order, so the names are then known when the
+/// records arrive.
 pub(crate) fn before_fetch<S>(ctx: &mut Context, out: &mut impl Outbox<S>) {
     let ids = ctx
         .topics

@@ -1,7 +1,8 @@
 //! Reuses the large buffers that the claim check fills: Fetch responses and decompressed batches.
 //!
-//! The allocator returns a large block to the system when it is freed, and faulting in new pages costs more than reading
-//! and forwarding a response. Idle buffers are not charged to the budget, so their total size and their age are limited.
+//! The allocator returns a large block to the system when it is freed, and faulting in new pages
+//! costs more than reading and forwarding a response. Idle buffers are not charged to the budget,
+//! so their total size and their age are limited.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,11 +16,13 @@ use sizegate_protocol::inspect::CompressedRecords;
 use crate::clock;
 use crate::memory::resources::MAX_IDLE_LARGE_BYTES;
 
-/// The smallest buffer that is reused. The allocator keeps smaller blocks itself (`MALLOC_MMAP_THRESHOLD_`).
+/// The smallest buffer that is reused. The allocator keeps smaller blocks itself
+/// (`MALLOC_MMAP_THRESHOLD_`).
 const MIN_BYTES: usize = 2 * 1024 * 1024;
 /// The time after which an idle buffer is freed.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(3);
-/// A buffer's capacity may exceed the size that is charged for it by one part in this, which saves resizing it.
+/// A buffer's capacity may exceed the size that is charged for it by one part in this, which saves
+/// resizing it.
 const SLACK_DIVISOR: usize = 8;
 
 /// The process-wide pool.
@@ -52,7 +55,8 @@ impl BufferPool {
         self.max_idle_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Returns an empty buffer for about `expected_bytes`. No more than `max_new_bytes` are allocated in advance.
+    /// Returns an empty buffer for about `expected_bytes`. No more than `max_new_bytes` are
+    /// allocated in advance.
     pub(crate) fn take(&'static self, expected_bytes: usize, max_new_bytes: usize) -> Buffer {
         let mut bytes = self.remove_closest(expected_bytes).unwrap_or_default();
         trim(&mut bytes, expected_bytes);
@@ -61,7 +65,8 @@ impl BufferPool {
         Buffer { bytes, pool }
     }
 
-    /// Decompresses a batch's records into a buffer. The caller must have limited [`CompressedRecords::max_bytes`].
+    /// Decompresses a batch's records into a buffer. The caller must have limited
+    /// [`CompressedRecords::max_bytes`].
     pub(crate) fn decompress(
         &'static self,
         compressed: &CompressedRecords<'_>,
@@ -109,7 +114,8 @@ fn trim(bytes: &mut Vec<u8>, needed_bytes: usize) {
 }
 
 impl Buffer {
-    /// Makes the contents shareable. The buffer returns to its pool when the last slice of them is dropped.
+    /// Makes the contents shareable. The buffer returns to its pool when the last slice of them is
+    /// dropped.
     pub(crate) fn freeze(mut self) -> Bytes {
         let length = self.bytes.len();
         trim(&mut self.bytes, length);

@@ -7,7 +7,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The number of bytes per permit.
 const UNIT_BYTES: usize = 1024;
 
-/// A pool of memory. Clones share it. Work that is larger than the pool takes all of it, and so runs alone.
+/// A pool of memory. Clones share it. Work that is larger than the pool takes all of it, and so
+/// runs alone.
 #[derive(Debug, Clone)]
 pub(crate) struct Pool {
     free: Arc<Semaphore>,

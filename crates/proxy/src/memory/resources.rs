@@ -7,8 +7,8 @@ const MIB: usize = 1024 * 1024;
 /// The memory of one set of inline decoders. It holds the 2 MiB window of zstd's default level.
 pub(crate) const INLINE_MEMORY_BYTES: usize = 3 * MIB;
 
-/// By default, there is one worker with decoders of its own for this much of the limit. Workers that share decoders wait
-/// for each other, which costs up to 40% more CPU time.
+/// By default, there is one worker with decoders of its own for this much of the limit. Workers
+/// that share decoders wait for each other, which costs up to 40% more CPU time.
 const BYTES_PER_WORKER: usize = 64 * MIB;
 /// The default number of workers under the lowest limits, where they share their decoders.
 const MIN_WORKERS: usize = 2;
@@ -16,12 +16,13 @@ const MIN_WORKERS: usize = 2;
 /// The most that a worker keeps in idle read buffers.
 pub(crate) const MAX_IDLE_READ_BYTES: usize = 16 * MIB;
 
-/// The most that is kept in idle buffers of the claim check. It exceeds the default `fetch.max.bytes` of 50 MiB.
+/// The most that is kept in idle buffers of the claim check. It exceeds the default
+/// `fetch.max.bytes` of 50 MiB.
 pub(crate) const MAX_IDLE_LARGE_BYTES: usize = 64 * MIB;
 
-/// The resources whose number would otherwise follow the number of cores. The workers' decoders, their read buffers
-/// and the claim check's idle buffers get an eighth of the plan's working memory each. If the workers' decoders need more,
-/// they take it from the decoder threads.
+/// The resources whose number would otherwise follow the number of cores. The workers' decoders,
+/// their read buffers and the claim check's idle buffers get an eighth of the plan's working memory
+/// each. If the workers' decoders need more, they take it from the decoder threads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Resources {
     /// The default number of workers.
@@ -95,7 +96,8 @@ mod tests {
             let resources = resources("768MiB", cores);
             resources.inline_decoders * INLINE_MEMORY_BYTES + resources.decoder_bytes
         };
-        // The working memory is 40 MiB + (7/40 of the limit) - 32 MiB. The decoders may use half of it.
+        // The working memory is 40 MiB + (7/40 of the limit) - 32 MiB. The decoders may use half of
+        // it.
         for cores in [1, 4, 64] {
             assert!(
                 total_bytes(cores) <= (8 * MIB + 768 * MIB * 7 / 40) / 2,

@@ -17,7 +17,8 @@ pub(crate) struct Context {
     pub client: ClientInfo,
     /// The broker's id. It is `None` on a bootstrap connection, which may lead to any broker.
     pub node_id: Option<i32>,
-    /// The time of the last read from either socket. Handlers use it to avoid reading the clock per request.
+    /// The time of the last read from either socket. Handlers use it to avoid reading the clock per
+    /// request.
     pub now: Instant,
     pub topics: TopicCache,
     pub cpu: CpuShare,
@@ -64,7 +65,8 @@ pub(crate) enum Login {
     Refused,
 }
 
-/// The progress of the checks that precede a connection's requests; see [`crate::handshake::login`].
+/// The progress of the checks that precede a connection's requests; see
+/// [`crate::handshake::login`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LoginCheck {
     /// No request has needed the checks yet.

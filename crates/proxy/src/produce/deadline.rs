@@ -6,8 +6,9 @@ use sizegate_policy::MAX_REWRITE_TIME;
 
 use crate::clock;
 
-/// Returns the deadline for a step that starts now: the request's timeout, capped at [`MAX_REWRITE_TIME`]. As at a broker,
-/// the time that a request has waited for its turn does not count.
+/// Returns the deadline for a step that starts now: the request's timeout, capped at
+/// [`MAX_REWRITE_TIME`]. As at a broker, the time that a request has waited for its turn does not
+/// count.
 pub(crate) fn deadline(timeout_ms: i32) -> Instant {
     let timeout = u64::try_from(timeout_ms).ok().filter(|millis| *millis > 0);
     after(

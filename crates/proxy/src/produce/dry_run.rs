@@ -1,7 +1,8 @@
 //! Predicts the verdict on a stored batch if it were produced now, without a connection.
 //!
-//! Invariant: the same code decides as for a client's request, but nothing is counted, logged, stored or forwarded. A
-//! topic is confirmed once, and the answer holds for every dry run that shares the [`ConfirmationCache`].
+//! Invariant: the same code decides as for a client's request, but nothing is counted, logged,
+//! stored or forwarded. A topic is confirmed once, and the answer holds for every dry run that
+//! shares the [`ConfirmationCache`].
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -29,7 +30,8 @@ use crate::memory::budget::Lease;
 use crate::pipeline::Context;
 use crate::shared::Shared;
 
-/// The first version with error messages and the last that is not flexible. It identifies topics by name.
+/// The first version with error messages and the last that is not flexible. It identifies topics by
+/// name.
 const PRODUCE_VERSION: i16 = 8;
 const PRODUCE_KEY: i16 = 0;
 /// The maximum number of steps for one batch. A batch that needs more is left to the broker.
@@ -65,7 +67,8 @@ pub struct DryRunResult {
     pub offloaded_records: u64,
     /// The total size of those values.
     pub offloaded_bytes: u64,
-    /// Whether the batch is observed because its topic only inherits the limit, so that enforcing would forward it too.
+    /// Whether the batch is observed because its topic only inherits the limit, so that enforcing
+    /// would forward it too.
     pub is_exempt: bool,
 }
 
@@ -128,8 +131,8 @@ impl DryRun {
         }
     }
 
-    /// Evaluates a stored batch of an existing partition. If `measured` has its sizes, the batch is decoded only to
-    /// identify a violation.
+    /// Evaluates a stored batch of an existing partition. If `measured` has its sizes, the batch is
+    /// decoded only to identify a violation.
     pub async fn judge(
         &mut self,
         topic: &str,
@@ -284,7 +287,8 @@ fn predict(outcome: &Outcome) -> DryRunResult {
     result
 }
 
-/// Builds a Produce request for one stored batch. The base offset is reset to 0, as the producer sent it.
+/// Builds a Produce request for one stored batch. The base offset is reset to 0, as the producer
+/// sent it.
 fn frame(topic: &str, partition: i32, stored: &[u8]) -> Bytes {
     let is_transactional = stored
         .get(ATTRIBUTES_LOW_AT)

@@ -1,8 +1,8 @@
 //! Stage 2: compares each batch of a buffered request with its limits.
 //!
-//! Evaluation counts and logs nothing, so it can be repeated. If it needs a lookup, a long decode or a rewrite, it
-//! returns that as the request's phase, and runs again once the work is done. Start reading at `phases` for a request, and at
-//! `batch` for the order of the gates.
+//! Evaluation counts and logs nothing, so it can be repeated. If it needs a lookup, a long decode
+//! or a rewrite, it returns that as the request's phase, and runs again once the work is done.
+//! Start reading at `phases` for a request, and at `batch` for the order of the gates.
 
 mod access;
 mod alone;

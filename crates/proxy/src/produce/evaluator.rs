@@ -42,7 +42,8 @@ pub(crate) struct Evaluator {
     /// The broker's retriable errors that later requests may still overtake.
     pub(super) broker_errors: BrokerErrors,
     pub(super) attempts: Attempts,
-    /// The sizes of the request's only batch, if the caller has measured it. Only a dry run sets this.
+    /// The sizes of the request's only batch, if the caller has measured it. Only a dry run sets
+    /// this.
     pub(super) measures: Option<BatchMaxima>,
     /// The acknowledgement of the split request whose parts are being read.
     split: Option<Acks>,

@@ -1,7 +1,8 @@
 //! The entry points of the Produce pipeline.
 //!
-//! A request takes one of four routes: a batch of small requests with a known shape, a large request that is accepted from
-//! its batch headers and streamed, a buffered request that is evaluated in full, or a request above the frame limit.
+//! A request takes one of four routes: a batch of small requests with a known shape, a large
+//! request that is accepted from its batch headers and streamed, a buffered request that is
+//! evaluated in full, or a request above the frame limit.
 
 mod responses;
 mod too_large;
@@ -34,7 +35,8 @@ use crate::pipeline::{
     Close, Context, Denials, Flow, Outbox, PartitionCounts, READ_BUFFER_BYTES, Request,
 };
 
-/// A queued frame up to this size is copied, which costs less than keeping the worker's read buffer.
+/// A queued frame up to this size is copied, which costs less than keeping the worker's read
+/// buffer.
 const MAX_COPIED_BYTES: usize = READ_BUFFER_BYTES / 8;
 
 pub(crate) type ProduceFlow = Flow<Box<UnbufferedProduce>>;
@@ -59,7 +61,8 @@ pub(crate) struct ProduceHandler {
 
 /// A request that was accepted from its batch headers, and is forwarded as it arrives.
 ///
-/// It is committed when its last byte has arrived. A truncated request has no effect, here or at the broker.
+/// It is committed when its last byte has arrived. A truncated request has no effect, here or at
+/// the broker.
 pub(crate) struct StreamedProduce {
     pub head: FrameHead,
     /// The time at which the first bytes were read.
@@ -82,8 +85,9 @@ impl ProduceHandler {
         }
     }
 
-    /// Commits the requests at the start of `input` that have the previous request's shape and are within their limits.
-    /// Returns their total size, which the caller forwards in one piece. The first of them began to arrive at `started`.
+    /// Commits the requests at the start of `input` that have the previous request's shape and are
+    /// within their limits. Returns their total size, which the caller forwards in one piece. The
+    /// first of them began to arrive at `started`.
     #[inline]
     pub(crate) fn on_same_shape(
         &mut self,
@@ -107,15 +111,16 @@ impl ProduceHandler {
         Some(bytes)
     }
 
-    /// Returns whether a request that began at `started` may be decided from its headers. Queued requests must be committed
-    /// first, and a request that has waited may have to be held.
+    /// Returns whether a request that began at `started` may be decided from its headers. Queued
+    /// requests must be committed first, and a request that has waited may have to be held.
     #[inline]
     fn allows_fast_path(&self, started: Instant) -> bool {
         let errors = &self.evaluator.broker_errors;
         self.queue.is_empty() && (errors.is_empty() || !errors.may_hold(errors.begun(started)))
     }
 
-    /// Tries to decide a partial request from the batch headers in `prefix`. Returns `None` if that is not allowed yet.
+    /// Tries to decide a partial request from the batch headers in `prefix`. Returns `None` if that
+    /// is not allowed yet.
     pub(crate) fn early_verdict(
         &mut self,
         prefix: &[u8],
@@ -206,8 +211,8 @@ impl ProduceHandler {
         }
     }
 
-    /// Refuses a request above the frame limit after all of it was read. In observe mode it was forwarded, and is only
-    /// reported.
+    /// Refuses a request above the frame limit after all of it was read. In observe mode it was
+    /// forwarded, and is only reported.
     pub(crate) fn on_oversized(
         &mut self,
         request: OversizedFrame,
@@ -250,8 +255,9 @@ impl ProduceHandler {
         }
     }
 
-    /// Advances the queued requests, and commits those whose turn has come. `can_send` is false while the broker has not
-    /// accepted earlier bytes. Returns `Pending` if no request made progress.
+    /// Advances the queued requests, and commits those whose turn has come. `can_send` is false
+    /// while the broker has not accepted earlier bytes. Returns `Pending` if no request made
+    /// progress.
     pub(crate) fn poll_queue(
         &mut self,
         cx: &mut task::Context<'_>,
@@ -270,7 +276,8 @@ impl ProduceHandler {
                 index.increment();
                 continue;
             };
-            // A request that stops the connection also drops those behind it, so it is the last in this loop.
+            // A request that stops the connection also drops those behind it, so it is the last in
+            // this loop.
             flow = Poll::Ready(match self.evaluate(&mut pending, ctx, out.in_flight()) {
                 Err(malformed) => {
                     self.queue.truncate(index);
@@ -290,13 +297,15 @@ impl ProduceHandler {
         flow
     }
 
-    /// Records that the requests which have begun to arrive are waiting for sizegate, and that no more are read.
+    /// Records that the requests which have begun to arrive are waiting for sizegate, and that no
+    /// more are read.
     pub(crate) fn note_blocked(&mut self) {
         self.evaluator.broker_errors.note_blocked(clock::now());
     }
 
-    /// Forgets the broker's errors that no request can overtake anymore. `arriving_since` returns the start of the request that
-    /// is being read, if there is one, and `is_caught_up` whether the socket has been read to its end.
+    /// Forgets the broker's errors that no request can overtake anymore. `arriving_since` returns
+    /// the start of the request that is being read, if there is one, and `is_caught_up` whether the
+    /// socket has been read to its end.
     #[inline]
     pub(crate) fn forget_errors(
         &mut self,
@@ -325,7 +334,8 @@ impl ProduceHandler {
         }
     }
 
-    /// Returns a request's phase. A request that has to wait keeps the rules of its first evaluation.
+    /// Returns a request's phase. A request that has to wait keeps the rules of its first
+    /// evaluation.
     fn evaluate(
         &mut self,
         pending: &mut PendingProduce,
@@ -388,7 +398,8 @@ impl ProduceHandler {
         }
     }
 
-    /// Commits the request that was evaluated last. It must be ready and have no request ahead of it.
+    /// Commits the request that was evaluated last. It must be ready and have no request ahead of
+    /// it.
     fn commit(
         &mut self,
         pending: PendingProduce,
@@ -451,7 +462,8 @@ impl ProduceHandler {
         ctx.topics.release();
     }
 
-    /// Records the proxy's share of the latency of the requests in the last read: from arrival to the first write attempt.
+    /// Records the proxy's share of the latency of the requests in the last read: from arrival to
+    /// the first write attempt.
     pub(crate) fn record_latency(&mut self, ctx: &Context) {
         let count = std::mem::take(&mut self.untimed_requests);
         if count > 0 {
@@ -490,7 +502,8 @@ impl ProduceHandler {
         self.throttled_until
     }
 
-    /// Returns whether another request may start behind the queued ones. None may while memory is low.
+    /// Returns whether another request may start behind the queued ones. None may while memory is
+    /// low.
     pub(crate) fn can_queue(&self, ctx: &Context) -> bool {
         self.queue.has_room() && !ctx.shared.budget.is_short() && !ctx.shared.budget.has_waiters()
     }

@@ -45,8 +45,8 @@ impl DeferredDecode {
         expected_batch_bytes(frame.get(self.records.clone()).unwrap_or_default())
     }
 
-    /// Returns the result of a decode that could not be done. It is no failure if the batch's headers prove the verdict,
-    /// and only the metrics wanted a decode.
+    /// Returns the result of a decode that could not be done. It is no failure if the batch's
+    /// headers prove the verdict, and only the metrics wanted a decode.
     pub(super) fn failed(&self, frame: &[u8], error: NoMemory) -> Decoded {
         let records = frame.get(self.records.clone()).unwrap_or_default();
         let batch = BatchToInspect {
@@ -83,9 +83,11 @@ pub(super) struct InspectScope {
     pub(super) searches: bool,
     /// Decode the batch for its record sizes, even if no limit requires that.
     pub(super) measures: bool,
-    /// Do not start a decode that is expected to exceed the budget, because the caller can defer it.
+    /// Do not start a decode that is expected to exceed the budget, because the caller can defer
+    /// it.
     pub(super) can_defer: bool,
-    /// Instead of checking the content limits, compare each record as a one-record batch with this size.
+    /// Instead of checking the content limits, compare each record as a one-record batch with this
+    /// size.
     pub(super) alone_bytes: Option<u64>,
 }
 
@@ -133,7 +135,8 @@ pub(crate) struct Contents {
     pub(super) is_ticket_free: bool,
     /// The reason why the batch could not be decoded at all.
     pub(super) error: Option<NoMemory>,
-    /// The key of the offending record, if refusals show keys and the batch was decoded in the background.
+    /// The key of the offending record, if refusals show keys and the batch was decoded in the
+    /// background.
     pub(super) key: Option<Box<FoundKey>>,
 }
 
@@ -248,8 +251,8 @@ pub(super) struct BatchToInspect<'a> {
     pub scope: InspectScope,
 }
 
-/// Inspects a batch, or the legacy message set that `header` stands for, until its verdict is known and then as far as
-/// `scope` asks. Subtracts the decoded bytes from `budget_bytes`.
+/// Inspects a batch, or the legacy message set that `header` stands for, until its verdict is known
+/// and then as far as `scope` asks. Subtracts the decoded bytes from `budget_bytes`.
 pub(super) fn inspect_batch(
     batch: BatchToInspect<'_>,
     budget_bytes: &mut u64,
@@ -332,7 +335,8 @@ fn inspect_compressed(
     }
 }
 
-/// Inspects an uncompressed batch or a legacy message set, and checks all gates only if it exceeds a limit.
+/// Inspects an uncompressed batch or a legacy message set, and checks all gates only if it exceeds
+/// a limit.
 fn inspect_in_two_passes(
     batch: BatchToInspect<'_>,
     effort: InspectOptions,

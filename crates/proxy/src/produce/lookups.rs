@@ -60,8 +60,8 @@ async fn look_up_topic(shared: &Shared, name: &str, node_id: Option<i32>) {
     }
 }
 
-/// Confirms a topic, and reads the limits that `node_id` currently applies to it. An unknown partition is looked up at
-/// that broker, because other brokers may be behind.
+/// Confirms a topic, and reads the limits that `node_id` currently applies to it. An unknown
+/// partition is looked up at that broker, because other brokers may be behind.
 pub(super) async fn confirm(
     shared: &Shared,
     topic_to_confirm: &ToConfirm,

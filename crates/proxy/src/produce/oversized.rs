@@ -27,7 +27,8 @@ use crate::shared::Shared;
 /// The maximum memory for topics and partitions, which is enough for 40,000 partitions.
 const MAX_RETAINED_BYTES: usize = 1024 * 1024;
 
-/// The maximum number of batch headers that are kept. No producer has a batch for more partitions of one broker.
+/// The maximum number of batch headers that are kept. No producer has a batch for more partitions
+/// of one broker.
 const MAX_HEADERS: usize = 4096;
 
 /// An oversized request that is being read.
@@ -175,8 +176,8 @@ impl Visitor for OversizedContents {
     }
 }
 
-/// Refuses every partition of a request above the frame limit, or only reports it if it was forwarded. Returns
-/// `None` if the client expects no response.
+/// Refuses every partition of a request above the frame limit, or only reports it if it was
+/// forwarded. Returns `None` if the client expects no response.
 pub(crate) fn refuse_oversized(
     shared: &Shared,
     client: &ClientInfo,

@@ -1,7 +1,9 @@
-//! The Produce requests of one connection that wait for a lookup, a decode, an upload or an earlier request.
+//! The Produce requests of one connection that wait for a lookup, a decode, an upload or an earlier
+//! request.
 //!
-//! Their steps run concurrently, and the requests leave in the order of their arrival. A queued request is completely
-//! buffered, and only the first one diverts records, which keeps their copies in order.
+//! Their steps run concurrently, and the requests leave in the order of their arrival. A queued
+//! request is completely buffered, and only the first one diverts records, which keeps their copies
+//! in order.
 //!
 //! Invariant: nothing is committed, and nothing else is forwarded, while an earlier request waits.
 
@@ -11,8 +13,9 @@ use std::task::{Context, Poll};
 use super::state::{PendingProduce, RunningStep};
 use crate::memory::budget::Budget;
 
-/// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep any number, and a longer
-/// queue lets more of their waits overlap. Every entry is polled whenever the connection is, so the length needs a bound.
+/// The maximum number of queued requests. Kafka's clients keep five in flight by default. Some keep
+/// any number, and a longer queue lets more of their waits overlap. Every entry is polled whenever
+/// the connection is, so the length needs a bound.
 const MAX_QUEUED: usize = 16;
 
 /// The waiting requests, oldest first. An empty queue holds no memory.
@@ -41,12 +44,14 @@ impl Queue {
         self.requests.len()
     }
 
-    /// Returns whether another request may join. None may behind a divided batch, whose parts can take long.
+    /// Returns whether another request may join. None may behind a divided batch, whose parts can
+    /// take long.
     pub(super) fn has_room(&self) -> bool {
         self.requests.len() < MAX_QUEUED && !self.is_held()
     }
 
-    /// Returns whether others wait for the memory of a queued request. A running step is assumed to hold some.
+    /// Returns whether others wait for the memory of a queued request. A running step is assumed to
+    /// hold some.
     pub(super) fn holds_contended_memory(&self, budget: &Budget) -> bool {
         self.requests.iter().any(|waiter| match waiter {
             Waiter::Running(_) => budget.has_waiters(),
@@ -102,8 +107,8 @@ impl Queue {
         self.requests.truncate(index);
     }
 
-    /// Removes the request at `index` if its step has finished, or if it is first, ready and `can_send` is set. Returns
-    /// `None` past the end of the queue.
+    /// Removes the request at `index` if its step has finished, or if it is first, ready and
+    /// `can_send` is set. Returns `None` past the end of the queue.
     pub(super) fn poll_take(
         &mut self,
         index: usize,
@@ -122,7 +127,8 @@ impl Queue {
             Waiter::Ready(_) if index > 0 || !can_send => Some(Poll::Pending),
             Waiter::Ready(_) => match self.requests.pop_front()? {
                 Waiter::Ready(mut pending) => {
-                    // The limits were confirmed while the request was behind others, possibly long ago.
+                    // The limits were confirmed while the request was behind others, possibly long
+                    // ago.
                     pending.progress.expire_confirmations();
                     Some(Poll::Ready(*pending))
                 }

@@ -1,5 +1,5 @@
-//! Stage 6: merges sizegate's refusals into the broker's response, explains the broker's own refusals, and counts the
-//! batches that were stored.
+//! Stage 6: merges sizegate's refusals into the broker's response, explains the broker's own
+//! refusals, and counts the batches that were stored.
 
 mod explain;
 mod forwarded;

@@ -5,8 +5,9 @@
 //!               └────────────► Obstacle ◄───────────┘  ───► the outcome of the client's own batch
 //! ```
 //!
-//! Invariants: planning writes nothing, and judges every part as it would a client's batch. Only a complete plan is executed,
-//! and its parts are forwarded only after its effect is acknowledged. Observe mode and dry runs stop after planning.
+//! Invariants: planning writes nothing, and judges every part as it would a client's batch. Only a
+//! complete plan is executed, and its parts are forwarded only after its effect is acknowledged.
+//! Observe mode and dry runs stop after planning.
 
 mod divert;
 mod offload;
@@ -56,7 +57,8 @@ pub(crate) struct Rewriter {
     pub lease: Arc<Lease>,
 }
 
-/// The right to have a batch open. One batch has it at a time, so a request needs no more memory than its largest batch.
+/// The right to have a batch open. One batch has it at a time, so a request needs no more memory
+/// than its largest batch.
 struct Turn {
     pub cpu: CpuShare,
     pub deadline: Instant,
@@ -82,7 +84,8 @@ impl Rewriter {
             .find(|batch| batch.kind == RewriteKind::Offload && !is_observed(batch))
         {
             offload::confirm_cluster(&self.shared, offloaded.node_id, deadline).await;
-            // Only a dry run has no `permissions`. It knows the families from the start, so it need not wait for them.
+            // Only a dry run has no `permissions`. It knows the families from the start, so it need
+            // not wait for them.
             if self.permissions.is_some() {
                 let _ =
                     tokio::time::timeout_at(deadline.into(), self.shared.await_families()).await;

@@ -1,17 +1,21 @@
-//! Samples batches for the size histograms. A batch that is decoded for its verdict is sampled by that decode or not at
-//! all.
+//! Samples batches for the size histograms. A batch that is decoded for its verdict is sampled by
+//! that decode or not at all.
 //!
-//! The ordinary sample takes about one part in [`TIME_DIVISOR`] of a worker's time. Batches are skipped evenly
-//! over time, not by size, except for those that could be streamed. At most one in [`STREAMED_SAMPLE_INTERVAL`] of these is
-//! buffered to be sampled, and buffering it counts as sampling time.
+//! The ordinary sample takes about one part in [`TIME_DIVISOR`] of a worker's time. Batches are
+//! skipped evenly over time, not by size, except for those that could be streamed. At most one in
+//! [`STREAMED_SAMPLE_INTERVAL`] of these is buffered to be sampled, and buffering it counts as
+//! sampling time.
 //!
-//! Such a sample misses rare large records, so [`try_charge_extra_sample`] adds the batches that may hold one, within two small
-//! allowances per worker. `telemetry/unmeasured.rs` bounds the sizes in all remaining batches.
+//! Such a sample misses rare large records, so [`try_charge_extra_sample`] adds the batches that
+//! may hold one, within two small allowances per worker. `telemetry/unmeasured.rs` bounds the sizes
+//! in all remaining batches.
 //!
-//! Invariant: a sample never changes a verdict or an error code. Only with `decode: always` does it leave the worker.
+//! Invariant: a sample never changes a verdict or an error code. Only with `decode: always` does it
+//! leave the worker.
 //!
-//! An extra sample is chosen from the batch headers, and charged before its request is buffered. On the decoder threads,
-//! requests would wait for their samples, and a busy topic would hide the sizes of a quiet one.
+//! An extra sample is chosen from the batch headers, and charged before its request is buffered. On
+//! the decoder threads, requests would wait for their samples, and a busy topic would hide the
+//! sizes of a quiet one.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -31,7 +35,8 @@ use crate::produce::state::Measured;
 
 /// Sampling may take a worker's time divided by this.
 const TIME_DIVISOR: u32 = 200;
-/// Time is accounted in windows of this length, so that an idle period does not save up for a busy one.
+/// Time is accounted in windows of this length, so that an idle period does not save up for a busy
+/// one.
 const WINDOW: Duration = Duration::from_secs(1);
 /// The maximum number of samples per window. More would not improve a histogram.
 const MAX_SAMPLES: u32 = 1000;
@@ -43,7 +48,8 @@ const MAX_SAMPLING_TIME: Duration = match WINDOW.checked_div(TIME_DIVISOR) {
 
 /// One in this many requests that could be streamed is buffered and may be sampled.
 const STREAMED_SAMPLE_INTERVAL: u32 = 32;
-/// The position of the first buffered request. It is not zero, which would delay a client that sends only one request.
+/// The position of the first buffered request. It is not zero, which would delay a client that
+/// sends only one request.
 const FIRST_BUFFERED: u32 = 8;
 /// The extra cost of buffering a request compared with splicing it: its bytes are copied twice.
 const BUFFERING_NS_PER_KIB: u64 = 300;
@@ -53,19 +59,23 @@ const RECORD_SAMPLING_TIME: Duration = Duration::from_nanos(20);
 
 /// The number of extra samples that each allowance can save up. It earns one per [`WINDOW`].
 const MAX_EXTRA_SAMPLES: u32 = 16;
-/// Smaller batches get no extra sample. This is Java's default `batch.size`, below which no record limit is suggested.
+/// Smaller batches get no extra sample. This is Java's default `batch.size`, below which no record
+/// limit is suggested.
 const EXTRA_SAMPLE_FROM_BYTES: u64 = 16 * 1024;
-/// The bytes that an extra sample may decompress: twice the default `max.request.size` of producers.
+/// The bytes that an extra sample may decompress: twice the default `max.request.size` of
+/// producers.
 const EXTRA_SAMPLE_DECODED_BYTES: u64 = 2 * 1024 * 1024;
-/// A batch is unusual if its wire size per record is more than this many times its topic's average. The factor leaves room for
-/// ordinary records, which compress worse in a small batch than in a full one.
+/// A batch is unusual if its wire size per record is more than this many times its topic's average.
+/// The factor leaves room for ordinary records, which compress worse in a small batch than in a
+/// full one.
 const UNUSUAL_FACTOR: u64 = 4;
-/// The part of the allowance for unusual batches that only a topic's largest batch so far may use. Otherwise, frequent records of
-/// medium size would hide the rare large ones.
+/// The part of the allowance for unusual batches that only a topic's largest batch so far may use.
+/// Otherwise, frequent records of medium size would hide the rare large ones.
 const RESERVED_SAMPLES: u32 = 4;
 
 thread_local! {
-    /// The extra samples of any batch that may hold its topic's largest record. A busy worker uses them up.
+    /// The extra samples of any batch that may hold its topic's largest record. A busy worker uses
+    /// them up.
     static EXTRA: RefCell<Allowance> = RefCell::new(Allowance::new(clock::now()));
     /// The extra samples of such batches that are also unusual for their topic.
     static UNUSUAL: RefCell<Allowance> = RefCell::new(Allowance::new(clock::now()));
@@ -73,7 +83,8 @@ thread_local! {
     static STREAMED_COUNT: Cell<u32> = const { Cell::new(0) };
 }
 
-/// The checksum of the batch for whose extra sample a connection buffers its request. That sample is already charged.
+/// The checksum of the batch for whose extra sample a connection buffers its request. That sample
+/// is already charged.
 #[derive(Debug, Default)]
 pub(super) struct ChosenBatch(Cell<Option<u32>>);
 
@@ -84,7 +95,8 @@ impl ChosenBatch {
     }
 }
 
-/// Charges a sample for a request that could be streamed, if one is due. Returns whether to buffer the request for that sample.
+/// Charges a sample for a request that could be streamed, if one is due. Returns whether to buffer
+/// the request for that sample.
 pub(super) fn try_reserve_sample<'a>(
     decode: Decode,
     request_bytes: u32,
@@ -119,8 +131,9 @@ pub(super) fn needs_background(decode: Decode, measured: &Measured, batch: &[u8]
         && expected_batch_bytes(batch) > MAX_INLINE_BYTES
 }
 
-/// Charges an allowance if a batch's header qualifies it for an extra sample, and returns whether it did. Charging before the
-/// batch is buffered keeps one token from admitting every concurrent upload.
+/// Charges an allowance if a batch's header qualifies it for an extra sample, and returns whether
+/// it did. Charging before the batch is buffered keeps one token from admitting every concurrent
+/// upload.
 fn try_charge_extra_sample(measured: &Measured, now: Instant) -> bool {
     if !may_hide_largest_record(measured) {
         return false;
@@ -288,7 +301,8 @@ pub(super) fn sample(
     measured.add_sizes(&inspection);
 }
 
-/// Returns whether the batch was decompressed for its verdict, or to find out which limits it is near.
+/// Returns whether the batch was decompressed for its verdict, or to find out which limits it is
+/// near.
 fn was_decoded(measured: &Measured) -> bool {
     measured.facts.codec != Some(Codec::None) && measured.facts.seen.is_some()
 }
@@ -338,7 +352,8 @@ mod tests {
                 .take_while(|_| sampler.try_charge_buffering(bytes, at))
                 .count()
         };
-        // The time budget is 5 ms. Buffering a request costs 307.2 µs for 1 MiB and 19.2 µs for 64 KiB.
+        // The time budget is 5 ms. Buffering a request costs 307.2 µs for 1 MiB and 19.2 µs for
+        // 64 KiB.
         assert_eq!(held(&mut sampler, 1 << 20, now), 17);
         let next = now + WINDOW + Duration::from_millis(1);
         assert_eq!(held(&mut sampler, 64 << 10, next), 261);

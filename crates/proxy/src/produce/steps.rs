@@ -1,7 +1,7 @@
 //! Runs the work of a queued request's phase, called a step, in the background of its connection.
 //!
-//! Invariant: a step owns its request while it runs, and returns it with the results. No step waits for another
-//! request, or for memory that requests could hold forever.
+//! Invariant: a step owns its request while it runs, and returns it with the results. No step waits
+//! for another request, or for memory that requests could hold forever.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! Predicts from its first batch the most that a request may need in addition to its frame.
 //!
-//! The request announces this amount to the budget, whose one reserve covers it. Nothing is taken until a batch needs it. A
-//! producer uses one codec and one kind of batch, so the first batch stands for all. If a request needs more after all, it gets
-//! that only while it is free, and a retriable error otherwise.
+//! The request announces this amount to the budget, whose one reserve covers it. Nothing is taken
+//! until a batch needs it. A producer uses one codec and one kind of batch, so the first batch
+//! stands for all. If a request needs more after all, it gets that only while it is free, and a
+//! retriable error otherwise.
 
 use std::sync::Arc;
 
@@ -16,13 +17,14 @@ use crate::memory::pool::to_usize;
 use crate::pipeline::Context;
 use crate::topics::{Resolved, TopicHandle};
 
-/// Returns whether the policy refuses nothing that the broker accepts, in which case no Produce request waits for memory.
+/// Returns whether the policy refuses nothing that the broker accepts, in which case no Produce
+/// request waits for memory.
 pub(super) fn is_trial(policy: &Policy) -> bool {
     policy.observes() || !policy.is_governed()
 }
 
-/// Returns the work to announce for the request that starts with `input`. Work that exceeds the room next to the frame is refused
-/// when it turns out to be needed.
+/// Returns the work to announce for the request that starts with `input`. Work that exceeds the
+/// room next to the frame is refused when it turns out to be needed.
 pub(crate) fn workspace_bytes(
     input: &[u8],
     head: &FrameHead,

@@ -1,8 +1,8 @@
-//! Periodically compares the retention of stored objects with the time that their tickets can remain on the broker, and
-//! exports the margin as a metric.
+//! Periodically compares the retention of stored objects with the time that their tickets can
+//! remain on the broker, and exports the margin as a metric.
 //!
-//! Invariant: an unknown margin is not exported. A topic without objects that expire has no margin, and neither has a fallback
-//! topic unless it is compacted.
+//! Invariant: an unknown margin is not exported. A topic without objects that expire has no margin,
+//! and neither has a fallback topic unless it is compacted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +18,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::shared::Shared;
 
-/// The interval between updates. Retention settings rarely change, and margins are measured in days.
+/// The interval between updates. Retention settings rarely change, and margins are measured in
+/// days.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
-/// The time for the brokers to apply a change. It also bounds how often clients can cause an update.
+/// The time for the brokers to apply a change. It also bounds how often clients can cause an
+/// update.
 const CHANGE_DELAY: Duration = Duration::from_secs(3);
 /// The retry interval while the cluster cannot be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of topics to check. It equals the default number of topics that get their own metrics.
+/// The maximum number of topics to check. It equals the default number of topics that get their own
+/// metrics.
 const MAX_TOPICS: usize = 1_000;
 
 /// Updates the margins of topics that may hold expiring tickets until shutdown.
@@ -54,8 +57,8 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     }
 }
 
-/// Updates the margins once, and logs the topics that join `short`. Returns `None` if no topic is known or the cluster could
-/// not be read.
+/// Updates the margins once, and logs the topics that join `short`. Returns `None` if no topic is
+/// known or the cluster could not be read.
 async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
     let policy = shared.policy.load_full();
     let claims = shared.claims.as_ref()?;

@@ -1,5 +1,6 @@
-//! Runs the claim check's background tasks: listing the topics that hold tickets, renewing their markers, evicting
-//! expired values and buffers, and warning about missing keys and fallback topics.
+//! Runs the claim check's background tasks: listing the topics that hold tickets, renewing their
+//! markers, evicting expired values and buffers, and warning about missing keys and fallback
+//! topics.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -167,7 +168,8 @@ impl Upkeep {
         }
     }
 
-    /// Compares the keys that have signed tickets with the configured ones, at start and after each reload.
+    /// Compares the keys that have signed tickets with the configured ones, at start and after each
+    /// reload.
     async fn check_keys(&self) {
         let mut checked: Option<Arc<ClaimRules>> = None;
         while let Some((shared, namespace)) = self.context().await {
@@ -216,7 +218,8 @@ async fn check_fallback_topics(shared: Weak<Shared>) {
     }
 }
 
-/// Returns whether an empty store is plausible: a rule or a trusted origin uses it, and may simply not have written to it yet.
+/// Returns whether an empty store is plausible: a rule or a trusted origin uses it, and may simply
+/// not have written to it yet.
 fn may_be_empty(policy: &Policy) -> bool {
     let rules = policy.claim_rules();
     policy.has_ticket_rule() || rules.is_some_and(|rules| !rules.trusted_origins().is_empty())
@@ -282,9 +285,11 @@ fn warn_if_missing(used: &UsedKey, rules: &ClaimRules, store: StoreKind, namespa
     );
 }
 
-/// Maps each redeemed topic whose fallback topic is needed but does not exist to that fallback topic's name.
+/// Maps each redeemed topic whose fallback topic is needed but does not exist to that fallback
+/// topic's name.
 fn missing_fallback_topics(shared: &Shared) -> BTreeMap<String, String> {
-    // Without a login only the topics that clients use are known, and the status already reports fallback topics as off.
+    // Without a login only the topics that clients use are known, and the status already reports
+    // fallback topics as off.
     if shared.cluster.is_degraded() {
         return BTreeMap::new();
     }

@@ -1,6 +1,7 @@
 //! Runs the control plane and its background tasks.
 //!
-//! The control plane has its own thread, because decoding a large cluster's responses takes tens of milliseconds.
+//! The control plane has its own thread, because decoding a large cluster's responses takes tens of
+//! milliseconds.
 
 use std::collections::HashSet;
 use std::io;
@@ -16,7 +17,8 @@ use crate::shared::Shared;
 
 /// Keeps the topics, limits and families in `shared` up to date until `shutdown` is cancelled.
 ///
-/// A [`Server`](crate::Server) does this itself. Commands that evaluate batches without serving clients call it directly.
+/// A [`Server`](crate::Server) does this itself. Commands that evaluate batches without serving
+/// clients call it directly.
 pub async fn track_cluster(shared: &Arc<Shared>, shutdown: &CancellationToken) {
     tokio::join!(
         shared.cluster.run(shutdown.clone()),
@@ -24,8 +26,9 @@ pub async fn track_cluster(shared: &Arc<Shared>, shutdown: &CancellationToken) {
     );
 }
 
-/// Works like [`track_cluster`], but reads the limits of only the matching topics and their families. Reading the limits of
-/// thousands of other topics would take longer than the command itself.
+/// Works like [`track_cluster`], but reads the limits of only the matching topics and their
+/// families. Reading the limits of thousands of other topics would take longer than the command
+/// itself.
 pub async fn track_topics(
     shared: &Arc<Shared>,
     patterns: Vec<TopicPattern>,
@@ -51,7 +54,8 @@ pub async fn track_topics(
     shared.cluster.run(shutdown.clone()).await;
 }
 
-/// Starts the control plane's thread. See [`StartOptions::monitors`](crate::StartOptions::monitors) for `monitors`.
+/// Starts the control plane's thread. See [`StartOptions::monitors`](crate::StartOptions::monitors)
+/// for `monitors`.
 pub(super) fn start(shared: &Arc<Shared>, threads: &Threads, monitors: bool) -> io::Result<()> {
     let state = Arc::clone(shared);
     let shutdown = threads.stop_token();
@@ -84,8 +88,8 @@ fn start_guarded(
     Ok(())
 }
 
-/// A guard that marks the replica as neither ready nor alive if the control plane ends before shutdown, which only a panic
-/// can cause.
+/// A guard that marks the replica as neither ready nor alive if the control plane ends before
+/// shutdown, which only a panic can cause.
 /// Otherwise its limits would go stale unnoticed.
 struct ExitGuard {
     shared: Arc<Shared>,

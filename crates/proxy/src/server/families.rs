@@ -30,8 +30,8 @@ const LEARN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay between lookups of a topic that has just been created.
 const PROPAGATION_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Tracks the cluster's topics until shutdown. Uses at most a tenth of a core: with very many topics, checks become
-/// less frequent.
+/// Tracks the cluster's topics until shutdown. Uses at most a tenth of a core: with very many
+/// topics, checks become less frequent.
 pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     let mut log = MisalignmentLog::default();
     let mut logged_unusable = BTreeSet::new();
@@ -43,8 +43,8 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
         let status = shared.cluster.status();
-        // If the cluster is reachable but the topics cannot be read, waiting will not help. If it is down, keep
-        // waiting.
+        // If the cluster is reachable but the topics cannot be read, waiting will not help. If it
+        // is down, keep waiting.
         let are_topics_read =
             status.refresh_age.is_some() || (status.is_reached && status.error.is_some());
         let started = clock::now();
@@ -74,8 +74,9 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     }
 }
 
-/// Runs slow work on a blocking thread, so that it does not delay the control plane, or in place if no thread can be started.
-/// Returns `None` if the work panicked, which the panic hook has already logged.
+/// Runs slow work on a blocking thread, so that it does not delay the control plane, or in place if
+/// no thread can be started. Returns `None` if the work panicked, which the panic hook has already
+/// logged.
 async fn run_blocking<T: Send + 'static>(
     shared: &Arc<Shared>,
     work: fn(&Shared) -> T,
@@ -103,14 +104,15 @@ impl Shared {
         }
     }
 
-    /// Makes new topics count for their families. Waits briefly for brokers that do not report them yet.
+    /// Makes new topics count for their families. Waits briefly for brokers that do not report them
+    /// yet.
     pub(crate) async fn adopt_new_topics(self: &Arc<Self>, names: &[Arc<str>]) {
         self.learn_topics(names).await;
         run_blocking(self, Shared::regroup).await;
     }
 
-    /// Reads the topics of a policy's families that were created since the last refresh. Call it before
-    /// [`Shared::set_policy`], so that a family holds from its first request.
+    /// Reads the topics of a policy's families that were created since the last refresh. Call it
+    /// before [`Shared::set_policy`], so that a family holds from its first request.
     pub async fn learn_families_of(&self, policy: &Policy) {
         if !policy.names_families() {
             return;
@@ -174,7 +176,8 @@ impl Shared {
         topics.map(|topic| Arc::clone(&topic.name)).collect()
     }
 
-    /// Reads the limits of members that have not been read yet, because the limits of their main topics depend on them.
+    /// Reads the limits of members that have not been read yet, because the limits of their main
+    /// topics depend on them.
     async fn read_members(&self) {
         let policy = self.policy.load_full();
         let enforced = policy.families().all().iter().flat_map(Family::enforced);

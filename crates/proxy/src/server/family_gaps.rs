@@ -1,5 +1,5 @@
-//! Describes the gaps between the limits of a family's main topic and those of its members, for the log, the metrics and
-//! the admin API.
+//! Describes the gaps between the limits of a family's main topic and those of its members, for the
+//! log, the metrics and the admin API.
 
 use std::sync::Arc;
 
@@ -38,8 +38,8 @@ impl Shared {
             .decompressed_limit_bytes()
     }
 
-    /// Returns the alignment of up to `max` members for the metrics. Configured members come first, because the number
-    /// of series is bounded.
+    /// Returns the alignment of up to `max` members for the metrics. Configured members come first,
+    /// because the number of series is bounded.
     pub(super) fn family_fits(&self, max: usize) -> Vec<FamilyAlignment> {
         let policy = self.policy.load();
         let mut members: Vec<(&Family, &Member)> = pairs(&policy).collect();
@@ -72,8 +72,8 @@ impl Shared {
         warnings
     }
 
-    /// Warns if a member is compressed differently from its main topic: an uncompressed dead letter is larger than the
-    /// original.
+    /// Warns if a member is compressed differently from its main topic: an uncompressed dead letter
+    /// is larger than the original.
     fn compression_warnings(&self, main: &str, member: &str) -> Vec<String> {
         let stored = |topic: &str| self.cluster.topic(topic)?.compression_type_at(None);
         let mut warnings = Vec::new();
@@ -137,8 +137,8 @@ impl Shared {
             let members = family.members.iter();
             let found =
                 Vec::from_iter(members.filter_map(|it| self.misalignment(&policy, family, it)));
-            // `check --cluster` reports a detected family only under the first of its findings, so ignoring that one silences
-            // the whole family.
+            // `check --cluster` reports a detected family only under the first of its findings, so
+            // ignoring that one silences the whole family.
             let first = found.iter().map(|it| it.finding).min();
             let mut reported = found.iter().filter(|it| Some(it.finding) == first);
             if !(is_detected(family) && reported.all(is_ignored)) {

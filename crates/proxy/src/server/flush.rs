@@ -1,4 +1,5 @@
-//! Flushes buffered output: the summaries of repeated log lines, and at shutdown the pending uploads and refusals.
+//! Flushes buffered output: the summaries of repeated log lines, and at shutdown the pending
+//! uploads and refusals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +10,8 @@ use crate::shared::Shared;
 
 /// The interval between summaries of repeated log lines.
 const SUMMARY_INTERVAL: Duration = Duration::from_mins(1);
-/// The time allowed for pending uploads and refusals at shutdown. With the default drain timeout of 25 s, shutdown stays
-/// within Kubernetes' default grace period of 30 s.
+/// The time allowed for pending uploads and refusals at shutdown. With the default drain timeout of
+/// 25 s, shutdown stays within Kubernetes' default grace period of 30 s.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Calls [`log_summaries`] every minute, and reports a changed memory limit. Never returns.
@@ -59,7 +60,8 @@ pub(super) async fn finish_share_copies(shared: &Shared, remaining: Duration) {
     }
 }
 
-/// Waits briefly for running uploads. Their sessions have ended, so the objects will get no tickets.
+/// Waits briefly for running uploads. Their sessions have ended, so the objects will get no
+/// tickets.
 pub(super) async fn finish_uploads(shared: &Arc<Shared>) {
     #[cfg(test)]
     if let Some(claims) = &shared.claims
@@ -80,7 +82,8 @@ pub(super) async fn finish_uploads(shared: &Arc<Shared>) {
     }
 }
 
-/// Writes the pending refusals and their summaries to the refusal topic. The control plane must still be running.
+/// Writes the pending refusals and their summaries to the refusal topic. The control plane must
+/// still be running.
 pub(super) async fn finish_refusals(shared: &Shared) {
     if let Some(topic) = &shared.refusal_topic {
         topic.summarise();

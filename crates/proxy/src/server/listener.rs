@@ -1,7 +1,8 @@
 //! Accepts clients on the listening sockets and starts a session for each.
 //!
-//! The bootstrap address and every broker port are bound once, at startup, so a broker that joins later uses the port
-//! reserved for its id or derived from it. Sessions are assigned to workers round-robin.
+//! The bootstrap address and every broker port are bound once, at startup, so a broker that joins
+//! later uses the port reserved for its id or derived from it. Sessions are assigned to workers
+//! round-robin.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +31,8 @@ pub(crate) struct BoundSockets {
     pub workers: Vec<Handle>,
     /// The running sessions.
     pub sessions: TaskTracker,
-    /// The token that stops the listeners and ends each session once its in-flight requests are answered.
+    /// The token that stops the listeners and ends each session once its in-flight requests are
+    /// answered.
     pub shutdown: CancellationToken,
     /// The maximum number of concurrent client connections.
     pub max_connections: usize,
@@ -66,8 +68,8 @@ impl Listeners {
             .collect()
     }
 
-    /// Accepts connections until shutdown, with one task per socket on the current runtime. Also starts the
-    /// background tasks of the claim check and of the broker ports.
+    /// Accepts connections until shutdown, with one task per socket on the current runtime. Also
+    /// starts the background tasks of the claim check and of the broker ports.
     pub(crate) fn serve(self, shared: &Arc<Shared>, bound: BoundSockets) -> Arc<BoundSockets> {
         super::claim_upkeep::start(shared);
         let state = Arc::clone(shared);
@@ -141,7 +143,8 @@ async fn accept(
                 worker.spawn(bound.sessions.track_future(session));
             }
             Err(error) => {
-                // The process has probably run out of file descriptors, so wait for connections to close.
+                // The process has probably run out of file descriptors, so wait for connections to
+                // close.
                 tracing::warn!(%error, "accepting a connection failed");
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }

@@ -60,7 +60,8 @@ impl Shared {
         self.limits_under(&policy, known.map(|known| &**known))
     }
 
-    /// Returns the effective limits of a topic under an already resolved policy, starting with the batch limit.
+    /// Returns the effective limits of a topic under an already resolved policy, starting with the
+    /// batch limit.
     pub fn limits_under(&self, policy: &TopicPolicy, known: Option<&Topic>) -> Vec<Limit> {
         let own = known
             .and_then(Topic::batch_limit)

@@ -27,7 +27,8 @@ async fn start() -> (RunningServer, SocketAddr) {
     (server.start(StartOptions::new(&config)).unwrap(), address)
 }
 
-/// Spawns one endless task on each worker. Returns a tracker that becomes empty once the workers have dropped these tasks.
+/// Spawns one endless task on each worker. Returns a tracker that becomes empty once the workers
+/// have dropped these tasks.
 fn occupy_workers(server: &RunningServer) -> TaskTracker {
     let tasks = TaskTracker::new();
     for worker in server.workers() {

@@ -1,4 +1,5 @@
-//! Runs the server's threads. Each has its own single-threaded runtime, so a task never moves between cores.
+//! Runs the server's threads. Each has its own single-threaded runtime, so a task never moves
+//! between cores.
 
 use std::io;
 use std::sync::mpsc;
@@ -15,7 +16,8 @@ pub(super) struct Threads {
 }
 
 impl Threads {
-    /// Starts a thread that runs `work` until it completes or the group stops. Returns the thread's runtime.
+    /// Starts a thread that runs `work` until it completes or the group stops. Returns the thread's
+    /// runtime.
     pub(super) fn spawn(
         &self,
         name: String,
@@ -32,14 +34,16 @@ impl Threads {
         let stop = self.stop.clone();
         let running = self.running.token();
         let (sender, started) = mpsc::sync_channel(1);
-        // The thread builds its own runtime: if spawning failed, dropping one here would panic in an async caller.
+        // The thread builds its own runtime: if spawning failed, dropping one here would panic in
+        // an async caller.
         std::thread::Builder::new().name(name).spawn(move || {
             let _running = running;
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
                     let _ = sender.send(Ok(runtime.handle().clone()));
                     runtime.block_on(stop.run_until_cancelled(work));
-                    // A decode on a blocking thread cannot be interrupted, and nothing needs its result.
+                    // A decode on a blocking thread cannot be interrupted, and nothing needs its
+                    // result.
                     runtime.shutdown_background();
                 }
                 Err(error) => drop(sender.send(Err(error))),

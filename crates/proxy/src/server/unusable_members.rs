@@ -1,4 +1,5 @@
-//! Logs the family members whose limit the headroom uses up. Such a limit is not applied to the main topic.
+//! Logs the family members whose limit the headroom uses up. Such a limit is not applied to the
+//! main topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Serialises changes to families within one process, so that each is evaluated with the previous one in force.
+//! Serialises changes to families within one process, so that each is evaluated with the previous
+//! one in force.
 //!
-//! A change to a topic of a family takes the lock exclusively. Changes to other topics share it, because a topic that
-//! one of them creates may become a family member through the next change.
+//! A change to a topic of a family takes the lock exclusively. Changes to other topics share it,
+//! because a topic that one of them creates may become a family member through the next change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +10,11 @@ use std::time::Duration;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, oneshot};
 use tokio::time::timeout;
 
-/// How long a request waits for the lock before it is evaluated without it. Admin clients time out after 30 s.
+/// How long a request waits for the lock before it is evaluated without it. Admin clients time out
+/// after 30 s.
 const MAX_WAIT: Duration = Duration::from_secs(10);
-/// How long a forwarded request keeps the lock, so that a client that reads no responses cannot block others.
+/// How long a forwarded request keeps the lock, so that a client that reads no responses cannot
+/// block others.
 const MAX_HOLD: Duration = Duration::from_secs(5);
 
 /// The process-wide lock on changes to families.

@@ -45,15 +45,15 @@ impl Shared {
         })
     }
 
-    /// Returns whether a topic could hold tickets at `now` without this process knowing. Call it before
-    /// [`Shared::holds_tickets`].
+    /// Returns whether a topic could hold tickets at `now` without this process knowing. Call it
+    /// before [`Shared::holds_tickets`].
     pub(crate) fn are_ticket_topics_in_doubt(&self, now: Instant) -> bool {
         let claims = self.claims.as_ref();
         claims.is_some_and(|claims| claims.topics().any(|topics| !topics.is_complete(now)))
     }
 
-    /// Verifies the records with the ticket header in one partition's batches. Subtracts the bytes that it searches from
-    /// `budget_bytes`.
+    /// Verifies the records with the ticket header in one partition's batches. Subtracts the bytes
+    /// that it searches from `budget_bytes`.
     pub(crate) async fn verify_tickets(
         &self,
         cpu: &CpuShare,
@@ -94,7 +94,8 @@ impl Shared {
                     let _room = &room;
                     let mut verified = verified;
                     let opened = OpenBatch::open(&batch, u64::MAX, scratch.decoders());
-                    // A batch that cannot be opened is delivered unchanged, so it cannot block consumers.
+                    // A batch that cannot be opened is delivered unchanged, so it cannot block
+                    // consumers.
                     if let Ok(batch) = opened {
                         for (record, ticket) in
                             verifier.tickets(namespace.cluster(), &topic, &batch, 0)

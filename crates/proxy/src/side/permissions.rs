@@ -23,7 +23,8 @@ struct Entry {
 pub(crate) struct SidePermissions(Mutex<HashMap<Arc<str>, Entry>>);
 
 impl SidePermissions {
-    /// Returns whether a write is known to be denied. Concurrent callers share a lookup, which continues if they stop waiting.
+    /// Returns whether a write is known to be denied. Concurrent callers share a lookup, which
+    /// continues if they stop waiting.
     pub(crate) async fn is_write_denied(&self, cluster: &Cluster, topic: &Arc<str>) -> bool {
         let is_denied = {
             let mut entries = self.0.lock();

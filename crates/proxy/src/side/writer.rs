@@ -1,7 +1,8 @@
 //! Writes diverted copies to their side topics, with a circuit breaker for each partition.
 //!
-//! Copies hold memory that other topics need. After a write has failed, the partition therefore gets one trial write at a
-//! time, without retries, and all other writes fail at once until a trial succeeds.
+//! Copies hold memory that other topics need. After a write has failed, the partition therefore
+//! gets one trial write at a time, without retries, and all other writes fail at once until a trial
+//! succeeds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use tokio::sync::oneshot;
 
 use crate::memory::budget::Lease;
 
-/// The time for which a write is retried. It covers a leader election, and the client retries after that.
+/// The time for which a write is retried. It covers a leader election, and the client retries after
+/// that.
 const RETRY_TIME: Duration = Duration::from_secs(4);
 /// The time for which a request waits for a trial write.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,7 +60,8 @@ impl SideWriter {
         )
     }
 
-    /// Returns the last error of the partition that receives the copies from `origin`, if it is failing.
+    /// Returns the last error of the partition that receives the copies from `origin`, if it is
+    /// failing.
     pub(crate) fn last_error(&self, topic: &Arc<str>, origin: i32) -> Option<WriteError> {
         let partition = self.partition(topic, origin);
         Some(self.failing.lock().get(&partition)?.error.clone())
@@ -66,8 +69,9 @@ impl SideWriter {
 
     /// Writes the copies from partition `origin` of their topic.
     ///
-    /// If the caller stops waiting, the copy in flight keeps `memory` until it has an outcome. The later ones are not written,
-    /// because their batch is refused, and they would be interleaved with the copies of the next request.
+    /// If the caller stops waiting, the copy in flight keeps `memory` until it has an outcome. The
+    /// later ones are not written, because their batch is refused, and they would be interleaved
+    /// with the copies of the next request.
     pub(crate) async fn write(
         &self,
         topic: &Arc<str>,

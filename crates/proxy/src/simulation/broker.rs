@@ -1,7 +1,7 @@
 //! Simulates the brokers' connections and the faults that a scenario injects.
 //!
-//! Like Kafka, a broker handles one request at a time on each connection. It reads the next request only after it has sent
-//! the response and any throttle time has passed.
+//! Like Kafka, a broker handles one request at a time on each connection. It reads the next request
+//! only after it has sent the response and any throttle time has passed.
 
 mod configs;
 mod data;
@@ -40,7 +40,8 @@ use super::scenario::{FAULTS_END, Fault, FaultKind, Service};
 use super::time::{seconds, sleep};
 use super::world::{World, broker_address};
 
-/// The maximum time that a slow broker takes to handle one request. It is below the clients' request timeout.
+/// The maximum time that a slow broker takes to handle one request. It is below the clients'
+/// request timeout.
 const MAX_HANDLING_MS: u64 = 20_000;
 /// The maximum throttle time. A client extends its request timeout by the announced throttle time.
 const MAX_THROTTLE_MS: u64 = 45_000;
@@ -83,7 +84,8 @@ struct Received {
 }
 
 impl Received {
-    /// Returns the index of the client attempt that this request belongs to, or `None` if the history does not track the request.
+    /// Returns the index of the client attempt that this request belongs to, or `None` if the
+    /// history does not track the request.
     fn attempt(&self) -> Option<usize> {
         let api = ApiKey::try_from(self.header.request_api_key).unwrap();
         let is_attempt = matches!(
@@ -291,8 +293,8 @@ impl Cluster {
         let _ = tokio::time::timeout(Duration::from_millis(max_wait_ms as u64), ready).await;
     }
 
-    /// Reserves bandwidth for a Fetch response, and returns the delay in milliseconds before it may be sent. This prevents
-    /// hundreds of responses from arriving in the same millisecond.
+    /// Reserves bandwidth for a Fetch response, and returns the delay in milliseconds before it may
+    /// be sent. This prevents hundreds of responses from arriving in the same millisecond.
     fn reserve_uplink(&self, bytes: usize) -> u64 {
         let (now_us, mut free_at_us) = (self.world.now() * 1000, self.uplink_free_at_us.lock());
         let starts_at_us = now_us.max(*free_at_us);
@@ -334,7 +336,8 @@ impl Cluster {
         request
     }
 
-    /// Returns the delay before a request is handled and the throttle time after its response, both in milliseconds.
+    /// Returns the delay before a request is handled and the throttle time after its response, both
+    /// in milliseconds.
     fn delays(&self, request: &Received) -> (u64, u64) {
         let api = ApiKey::try_from(request.header.request_api_key).unwrap();
         if api == ApiKey::JoinGroup {

@@ -1,7 +1,8 @@
-//! Checks the recorded history of a run. To add a property, write a function like those in [`CHECKS`] and list it there.
+//! Checks the recorded history of a run. To add a property, write a function like those in
+//! [`CHECKS`] and list it there.
 //!
-//! A check accepts a delay or a loss only if the scenario or the peers' observations explain it. The proxy's own reports
-//! are verified, never trusted.
+//! A check accepts a delay or a loss only if the scenario or the peers' observations explain it.
+//! The proxy's own reports are verified, never trusted.
 
 mod accounting;
 mod bounds;
@@ -134,8 +135,8 @@ impl Finding {
     }
 }
 
-/// Returns `None` if all properties hold. Otherwise, returns a report that shows the first violation of each property and
-/// the events that led to it.
+/// Returns `None` if all properties hold. Otherwise, returns a report that shows the first
+/// violation of each property and the events that led to it.
 pub(super) fn check(scenario: &Scenario, history: &History) -> Option<String> {
     let run = Run {
         scenario,
@@ -163,7 +164,8 @@ pub(super) fn check(scenario: &Scenario, history: &History) -> Option<String> {
     (!report.is_empty()).then(|| format!("{report}{scenario}"))
 }
 
-/// Lists the events before a finding: all faults and operations, and the latest events of the affected client.
+/// Lists the events before a finding: all faults and operations, and the latest events of the
+/// affected client.
 fn timeline(history: &History, finding: &Finding) -> String {
     let earlier = history
         .timeline
@@ -195,14 +197,16 @@ impl Run<'_> {
         &self.history.sessions[attempt.session]
     }
 
-    /// Returns the faults that a broker had during a period. If `broker` is `None`, returns those of all brokers.
+    /// Returns the faults that a broker had during a period. If `broker` is `None`, returns those
+    /// of all brokers.
     fn faults(
         &self,
         broker: Option<usize>,
         period: RangeInclusive<Time>,
     ) -> impl Iterator<Item = FaultKind> {
         let faults = self.scenario.faults.iter().filter(move |fault| {
-            // Extend a slow period by its delay, because a request that is read just before the fault ends is delayed in full.
+            // Extend a slow period by its delay, because a request that is read just before the
+            // fault ends is delayed in full.
             let end = match fault.kind {
                 FaultKind::Slow { delay_ms } | FaultKind::SlowConfigs { delay_ms } => {
                     fault.period.end() + delay_ms
@@ -215,7 +219,8 @@ impl Run<'_> {
         faults.map(|fault| fault.kind)
     }
 
-    /// Returns whether a session's broker connection may have been closed, lost or never established.
+    /// Returns whether a session's broker connection may have been closed, lost or never
+    /// established.
     fn has_lost_broker(&self, session: &Session) -> bool {
         let mut faults = self.faults(session.broker, session.period());
         faults.any(|fault| {
@@ -263,7 +268,8 @@ impl Run<'_> {
         batches.all(|batch| self.scenario.is_within_limits(batch))
     }
 
-    /// Returns whether a broker closed the session's connection because of a request that the client sent.
+    /// Returns whether a broker closed the session's connection because of a request that the
+    /// client sent.
     fn was_rejected_by_broker(&self, session: &Session) -> bool {
         let mut closes = self.history.clients[session.client]
             .closed_by_broker_at

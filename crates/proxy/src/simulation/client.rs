@@ -1,5 +1,5 @@
-//! Simulates a client that finds its leader, pipelines its requests, retries in order, and misbehaves as its [`Habit`]
-//! specifies.
+//! Simulates a client that finds its leader, pipelines its requests, retries in order, and
+//! misbehaves as its [`Habit`] specifies.
 
 mod consumer;
 mod link;
@@ -16,7 +16,8 @@ use super::scenario::{Acks, ClientPlan, Exit, FAULTS_END, Habit, RETAINED_BATCHE
 use super::time::{NEVER, Time, seconds};
 use super::world::World;
 
-/// The time without progress after which a client closes its connection. It is the default `request.timeout.ms`.
+/// The time without progress after which a client closes its connection. It is the default
+/// `request.timeout.ms`.
 const REQUEST_TIMEOUT_MS: u64 = 30_000;
 const MIN_BACKOFF_MS: u64 = 100;
 const MAX_BACKOFF_MS: u64 = 1000;
@@ -87,7 +88,8 @@ struct Pipeline {
     outgoing: Option<(Sent, Bytes)>,
     in_flight: VecDeque<Sent>,
     input: BytesMut,
-    /// The pending retry. After an error, the client starts no new request until all requests in flight are answered.
+    /// The pending retry. After an error, the client starts no new request until all requests in
+    /// flight are answered.
     retry: Retry,
     /// The end of the backoff after an error.
     resumes_at: Time,
@@ -117,7 +119,8 @@ impl Client<'_> {
                 continue;
             }
             let (stops_reading_at, reads_again_at) = self.unread_period;
-            // A client that expects no response notices a close only between requests, or when a write fails.
+            // A client that expects no response notices a close only between requests, or when a
+            // write fails.
             let is_writing_only = pipeline.in_flight.is_empty()
                 && pipeline.outgoing.is_some()
                 && !pipeline.has_write_failed;
@@ -158,8 +161,8 @@ impl Client<'_> {
         }
     }
 
-    /// Returns the reason to leave the connection, or `None` if the client stays. Also schedules a pending retry once no
-    /// request is in flight.
+    /// Returns the reason to leave the connection, or `None` if the client stays. Also schedules a
+    /// pending retry once no request is in flight.
     fn end(&mut self, pipeline: &mut Pipeline, link: &Link) -> Option<End> {
         let now = self.world.now();
         if let Habit::Vanish { at, exit } = self.plan.habit
@@ -192,7 +195,8 @@ impl Client<'_> {
 
     /// Returns the time at which the next request may start.
     fn next_start(&self, pipeline: &Pipeline) -> Time {
-        // Real clients limit an idempotent producer to the number of batches that a broker remembers.
+        // Real clients limit an idempotent producer to the number of batches that a broker
+        // remembers.
         let max_in_flight = match self.plan.acks {
             Acks::Idempotent => self.plan.max_in_flight.min(RETAINED_BATCHES),
             _ => self.plan.max_in_flight,
@@ -271,7 +275,8 @@ impl Client<'_> {
         }
     }
 
-    /// Returns the time at which the client's request timeout expires. The client's own pauses do not count towards it.
+    /// Returns the time at which the client's request timeout expires. The client's own pauses do
+    /// not count towards it.
     fn deadline(&self, pipeline: &Pipeline) -> Time {
         if pipeline.is_empty() {
             return NEVER;

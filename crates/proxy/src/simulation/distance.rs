@@ -1,4 +1,5 @@
-//! Tests the wide slots and their warning with distant brokers, whose distance a loopback socket cannot have.
+//! Tests the wide slots and their warning with distant brokers, whose distance a loopback socket
+//! cannot have.
 
 use std::io::Read as _;
 
@@ -9,8 +10,8 @@ use super::network::{Host, Network, Path};
 use super::time::Clock;
 use crate::testing::shared;
 
-/// Offers a response of `response_bytes` to three rounds of `connections` new connections. Returns the number of slots in use in
-/// each round, and the warnings.
+/// Offers a response of `response_bytes` to three rounds of `connections` new connections. Returns
+/// the number of slots in use in each round, and the warnings.
 async fn slots(
     memory: &str,
     round_trip_ms: u64,

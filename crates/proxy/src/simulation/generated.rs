@@ -19,15 +19,17 @@ use super::run::run;
 use super::scenario::{LOGS, Scenario};
 use super::time::NEVER;
 
-/// The default seeds. They must cover the outcomes that each test lists. The tests in `scripted` cover rarer outcomes.
+/// The default seeds. They must cover the outcomes that each test lists. The tests in `scripted`
+/// cover rarer outcomes.
 const SEEDS: Range<u64> = 0..36;
 const REWRITING_SEEDS: Range<u64> = 0..60;
 const PLACEHOLDER_SEEDS: Range<u64> = 0..60;
 /// The maximum number of concurrent runs. Each run can use a few hundred megabytes.
 const MAX_THREADS: usize = 4;
 
-/// Returns the seeds that the environment selects, or `None` if `SIZEGATE_SIMULATION_SEED` is not set. That variable is the
-/// first seed, and `SIZEGATE_SIMULATION_RUNS` is the number of seeds (one by default).
+/// Returns the seeds that the environment selects, or `None` if `SIZEGATE_SIMULATION_SEED` is not
+/// set. That variable is the first seed, and `SIZEGATE_SIMULATION_RUNS` is the number of seeds (one
+/// by default).
 fn chosen_seeds() -> Option<Range<u64>> {
     std::env::var_os("SIZEGATE_SIMULATION_SEED")?;
     let first = env_number("SIZEGATE_SIMULATION_SEED", 0);
@@ -66,8 +68,9 @@ fn every_property_holds_in_generated_rewrites() {
         "failed copy",
         "failed part",
     ];
-    // The first extra seed covers a record above a limit that cannot be confirmed, because the broker accepts no new connection.
-    // In the second, a batch waits only for a slow broker, which recovers from an error meanwhile.
+    // The first extra seed covers a record above a limit that cannot be confirmed, because the
+    // broker accepts no new connection. In the second, a batch waits only for a slow broker, which
+    // recovers from an error meanwhile.
     let seeds = REWRITING_SEEDS.chain([1_799_043_899, 1_799_398_262]);
     check_seeds(generate_rewrites, seeds, &outcomes);
 }
@@ -82,16 +85,18 @@ fn every_property_holds_with_placeholders() {
         "in parts",
         "refused",
     ];
-    // The first extra seed covers an idempotent batch whose remaining records exceed the limit only after the broker recompresses
-    // them. In the next two, a retry waits for the copy of its client's later request. In the last, a batch waits only for a slow
-    // broker, seconds after the proxy has delayed another request.
+    // The first extra seed covers an idempotent batch whose remaining records exceed the limit only
+    // after the broker recompresses them. In the next two, a retry waits for the copy of its
+    // client's later request. In the last, a batch waits only for a slow broker, seconds after the
+    // proxy has delayed another request.
     let seeds =
         PLACEHOLDER_SEEDS.chain([1_798_609_054, 1_799_044_801, 1_799_061_837, 1_799_430_468]);
     check_seeds(generate_placeholders, seeds, &outcomes);
 }
 
-/// Checks the seeds that the environment selects. If it selects none, checks the `fixed` seeds and asserts that they cover
-/// the `expected` outcomes. If there is only one seed, also prints its whole timeline.
+/// Checks the seeds that the environment selects. If it selects none, checks the `fixed` seeds and
+/// asserts that they cover the `expected` outcomes. If there is only one seed, also prints its
+/// whole timeline.
 fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, expected: &[&str]) {
     let chosen = chosen_seeds();
     let is_chosen = chosen.is_some();
@@ -148,7 +153,8 @@ fn check_seeds(generate: fn(u64) -> Scenario, fixed: impl Iterator<Item = u64>, 
     }
 }
 
-/// Returns the outcomes that occurred in a run, including the reasons for which connections were closed.
+/// Returns the outcomes that occurred in a run, including the reasons for which connections were
+/// closed.
 fn outcomes(history: &History) -> impl Iterator<Item = &'static str> {
     let batches = &history.batches;
     let attempts = &history.attempts;

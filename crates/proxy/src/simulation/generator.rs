@@ -1,8 +1,9 @@
 //! Derives a scenario from a seed.
 //!
-//! A few healthy clients send requests throughout the run. The scenario also has crowds, which are groups of similar clients
-//! that share one problem, such as a slow link. Most faults and operations are scheduled while a crowd is active, because
-//! independently chosen times would rarely overlap.
+//! A few healthy clients send requests throughout the run. The scenario also has crowds, which are
+//! groups of similar clients that share one problem, such as a slow link. Most faults and
+//! operations are scheduled while a crowd is active, because independently chosen times would
+//! rarely overlap.
 
 mod claims;
 mod lifetimes;
@@ -23,7 +24,8 @@ use super::scenario::{
 };
 use super::time::Time;
 
-/// The latest time at which a crowd starts. This leaves time to observe its effects before [`FAULTS_END`].
+/// The latest time at which a crowd starts. This leaves time to observe its effects before
+/// [`FAULTS_END`].
 const LAST_START: Time = 20_000;
 /// The maximum number of bytes that one crowd sends, which limits the wall-clock time of a run.
 const MAX_CROWD_BYTES: usize = 32 * MIB;
@@ -40,7 +42,8 @@ const LIMITS_MIB: [Option<usize>; 8] = [
 ];
 
 pub(super) fn generate(seed: u64) -> Scenario {
-    // Scramble the seed, because a linear congruential generator starts with similar numbers for neighbouring seeds.
+    // Scramble the seed, because a linear congruential generator starts with similar numbers for
+    // neighbouring seeds.
     let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let scenario = Scenario {
         memory_limit_mib: random.choose(&LIMITS_MIB),
@@ -92,7 +95,8 @@ impl Generator {
         from + self.random.below(to - from + 1)
     }
 
-    /// Picks the episode of a random crowd. Occasionally replaces its time and partition group with random ones.
+    /// Picks the episode of a random crowd. Occasionally replaces its time and partition group with
+    /// random ones.
     fn episode(&mut self) -> Episode {
         let mut episode = self.random.choose(&self.episodes);
         if self.random.one_in(5) {
@@ -158,7 +162,8 @@ impl Generator {
         }
     }
 
-    /// Adds a client that is active during an episode. It often sends the same kind of requests as the crowd.
+    /// Adds a client that is active during an episode. It often sends the same kind of requests as
+    /// the crowd.
     fn add_healthy_client(&mut self) {
         let episode = self.episode();
         let mut client = self.client(episode.group);
@@ -189,7 +194,8 @@ impl Generator {
         self.scenario.clients.push(client);
     }
 
-    /// Adds a consumer that is busy during an episode: it either waits to join its group or processes fetched records.
+    /// Adds a consumer that is busy during an episode: it either waits to join its group or
+    /// processes fetched records.
     fn add_group_member(&mut self) {
         let Episode { at, group, .. } = self.episode();
         let mut client = self.client(group);
@@ -241,7 +247,8 @@ impl Generator {
                 .min(MAX_CROWD_BYTES / bytes / size);
             self.add_trouble(&mut template, at, bytes);
         } else {
-            // A producer keeps a deep pipeline of small requests full, and its broker is the bottleneck.
+            // A producer keeps a deep pipeline of small requests full, and its broker is the
+            // bottleneck.
             bytes = 16_000;
             requests = 600;
             size = 1;
@@ -273,8 +280,8 @@ impl Generator {
         }
     }
 
-    /// Gives a client a random problem: a misbehaviour, a slow link, or a slow or dead broker. The client's requests have
-    /// `bytes` bytes each and start at time `at`.
+    /// Gives a client a random problem: a misbehaviour, a slow link, or a slow or dead broker. The
+    /// client's requests have `bytes` bytes each and start at time `at`.
     fn add_trouble(&mut self, client: &mut ClientPlan, at: Time, bytes: usize) {
         let duration_ms = self.random.choose(&[500, 2000, 2000, 8000, 15_000]);
         match self.random.below(14) {
@@ -283,8 +290,8 @@ impl Generator {
                     Some((bytes / self.random.choose::<usize>(&[3, 12, 12])).max(10_000))
             }
             3..=5 => {
-                // Favour pauses near the end of a request. If the proxy drops such a request, a client with `acks=0` cannot
-                // detect the loss.
+                // Favour pauses near the end of a request. If the proxy drops such a request, a
+                // client with `acks=0` cannot detect the loss.
                 let from_bytes = self.random.choose(&[1, bytes - bytes / 10]);
                 let after_bytes = self.random.between(from_bytes, bytes);
                 client.habit = Habit::Pause {

@@ -1,7 +1,8 @@
-//! Records everything that the clients, the brokers and the operator observe during a run. The checks use no other
-//! observations.
+//! Records everything that the clients, the brokers and the operator observe during a run. The
+//! checks use no other observations.
 //!
-//! Entries refer to each other by their indexes in the history's lists. An event's time is [`NEVER`] until the event happens.
+//! Entries refer to each other by their indexes in the history's lists. An event's time is
+//! [`NEVER`] until the event happens.
 
 pub(super) mod claims;
 
@@ -32,7 +33,8 @@ pub(super) struct History {
     pub claims: ClaimHistory,
     pub descriptions: Vec<Description>,
     pub drains: Vec<Drain>,
-    /// The times at which the scenario's reloads took effect. A reload that is due during a drain waits until the drain ends.
+    /// The times at which the scenario's reloads took effect. A reload that is due during a drain
+    /// waits until the drain ends.
     pub reloads: Vec<Time>,
     pub samples: Vec<Sample>,
     /// The size of the proxy's memory budget.
@@ -43,7 +45,8 @@ pub(super) struct History {
     pub reported_refusals: u64,
     /// The number of diverted records, according to the proxy's metrics.
     pub reported_copies: u64,
-    /// The messages of the tasks that panicked. A peer panics when it receives something that Kafka's protocol forbids.
+    /// The messages of the tasks that panicked. A peer panics when it receives something that
+    /// Kafka's protocol forbids.
     pub panics: Vec<(Time, String)>,
 }
 
@@ -123,7 +126,8 @@ pub(super) struct Request {
     /// The batches of a Produce request.
     pub batches: Range<usize>,
     pub attempts: Vec<usize>,
-    /// The time at which the client finished with the request. With `acks=0`, this is when the client wrote the last byte.
+    /// The time at which the client finished with the request. With `acks=0`, this is when the
+    /// client wrote the last byte.
     pub finished_at: Time,
 }
 
@@ -137,7 +141,8 @@ pub(super) struct Batch {
     pub error_code: Option<i16>,
 }
 
-/// A batch as a broker has received it: a client's whole batch, a part of one, or copies for a side topic.
+/// A batch as a broker has received it: a client's whole batch, a part of one, or copies for a side
+/// topic.
 #[derive(Debug, Clone)]
 pub(super) struct Append {
     pub at: Time,
@@ -179,7 +184,8 @@ pub(super) struct Attempt {
     pub frame: Range<usize>,
     /// The decompressed size of the request's compressed batches.
     pub decompressed_bytes: usize,
-    /// Whether the client expects a response. This is false only for a Produce request with `acks=0`.
+    /// Whether the client expects a response. This is false only for a Produce request with
+    /// `acks=0`.
     pub expects_response: bool,
     pub is_produce: bool,
     pub started_at: Time,
@@ -253,7 +259,8 @@ pub(super) struct Sample {
     pub at: Time,
     /// The bytes that the budget counts.
     pub held_bytes: usize,
-    /// One entry for each non-empty socket of the proxy: its client, if known, and the number of buffered bytes.
+    /// One entry for each non-empty socket of the proxy: its client, if known, and the number of
+    /// buffered bytes.
     pub socket_bytes: Vec<(Option<usize>, usize)>,
     /// The number of open sockets that serve clients, on either side of the proxy.
     pub open_sockets: usize,

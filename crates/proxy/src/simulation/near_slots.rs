@@ -18,7 +18,8 @@ const RESPONSE_BYTES: usize = 4 << 20;
 /// The time for a response at 180 kB for each round trip of 2 ms.
 const LIMITED_MS: u64 = 46;
 
-/// A proxy with 128 MiB, and brokers 0 and 1. They share an address, because only the path of a connection sets its distance.
+/// A proxy with 128 MiB, and brokers 0 and 1. They share an address, because only the path of a
+/// connection sets its distance.
 struct Sidecar {
     network: Arc<Network>,
     shared: Arc<Shared>,
@@ -76,7 +77,8 @@ impl Sidecar {
         }
     }
 
-    /// Lets a consumer read `count` responses of `response_ms` each. Returns whether it then has a slot.
+    /// Lets a consumer read `count` responses of `response_ms` each. Returns whether it then has a
+    /// slot.
     async fn read(&self, consumer: &mut Consumer, count: usize, response_ms: u64) -> bool {
         let slots = self.slots();
         for _ in 0..count {
@@ -176,7 +178,8 @@ async fn slots_stay_free_for_a_distant_broker_that_no_client_has_reached() {
     let sidecar = Sidecar::new();
     let mut near = sidecar.connect(0, 2).await;
     sidecar.set_round_trip(6);
-    // These take 92 s, in which the other broker is measured twice, with three connections each time.
+    // These take 92 s, in which the other broker is measured twice, with three connections each
+    // time.
     assert!(!sidecar.read(&mut near, 2000, LIMITED_MS).await);
     assert_eq!(sidecar.new_connections(), 1 + 6);
     let mut distant = sidecar.connect(1, 6).await;

@@ -1,4 +1,5 @@
-//! An in-memory network with listeners and connections. [`connection`] gives each connection the behaviour of TCP.
+//! An in-memory network with listeners and connections. [`connection`] gives each connection the
+//! behaviour of TCP.
 
 mod buffer;
 mod connection;
@@ -30,7 +31,8 @@ pub(super) struct Network {
 #[derive(Debug, Default)]
 struct State {
     listeners: BTreeMap<SocketAddr, (Host, mpsc::UnboundedSender<Endpoint>)>,
-    /// The addresses that currently fail to accept connections. If an address has several entries, the latest one applies.
+    /// The addresses that currently fail to accept connections. If an address has several entries,
+    /// the latest one applies.
     blocks: Vec<(SocketAddr, Block)>,
     connections: Vec<Connection>,
     opened: u32,
@@ -51,7 +53,8 @@ impl Network {
         })
     }
 
-    /// Makes the proxy on the current thread open its sockets on this network, with this path to the brokers.
+    /// Makes the proxy on the current thread open its sockets on this network, with this path to
+    /// the brokers.
     pub(super) fn install(self: &Arc<Self>, path: Path) {
         simulation::install(Arc::new(ProxyHost(Arc::clone(self), path)));
     }

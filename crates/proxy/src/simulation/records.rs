@@ -1,4 +1,5 @@
-//! Builds batches whose records can be recognised wherever they are stored, and reads their ids back.
+//! Builds batches whose records can be recognised wherever they are stored, and reads their ids
+//! back.
 
 use std::sync::LazyLock;
 
@@ -13,7 +14,8 @@ use sizegate_ticket::fallback_record::headers;
 
 use super::scenario::{BatchPlan, MIB};
 
-/// The minimum size of a value. Every value starts with the batch's id, the record's index in that batch and the value's length.
+/// The minimum size of a value. Every value starts with the batch's id, the record's index in that
+/// batch and the value's length.
 pub(super) const MIN_VALUE_BYTES: usize = 12;
 
 /// The size of each batch that consumers fetch.
@@ -41,8 +43,8 @@ pub(super) struct Sequence {
     pub base: i32,
 }
 
-/// A bit that is set in the first byte of every value. Without this bit, the proxy would mistake the value for one with
-/// schema registry framing, and would not replace it with a placeholder.
+/// A bit that is set in the first byte of every value. Without this bit, the proxy would mistake
+/// the value for one with schema registry framing, and would not replace it with a placeholder.
 const UNFRAMED: usize = 1 << 30;
 
 /// Returns the values of the batch `id`. Each differs from every other value of the run.
@@ -71,7 +73,8 @@ pub(super) fn build(id: usize, plan: &BatchPlan, sequence: Option<Sequence>) -> 
             timestamp_delta,
             ..Record::value(value)
         });
-    // A placeholder or a ticket replaces the value, so the timestamps also encode the batch's id and the record's index.
+    // A placeholder or a ticket replaces the value, so the timestamps also encode the batch's id
+    // and the record's index.
     let batch = batch(records).codec(plan.codec).base_timestamp(id as i64);
     match sequence {
         Some(sequence) => batch
@@ -154,7 +157,8 @@ pub(super) fn stored_bytes(batch: &Bytes, codec: Codec, decoders: &mut Decoders)
     BATCH_HEADER_BYTES + batch::compress(codec, open.records()).len()
 }
 
-/// Returns the batches that a Fetch request for `offset` receives. Each batch has one record, and the log is infinite.
+/// Returns the batches that a Fetch request for `offset` receives. Each batch has one record, and
+/// the log is infinite.
 pub(super) fn fetched(offset: i64, max_bytes: usize) -> Bytes {
     static BATCH: LazyLock<Bytes> =
         LazyLock::new(|| sizegate_test_support::batch_of_bytes(FETCHED_BATCH_BYTES).build());

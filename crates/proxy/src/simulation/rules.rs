@@ -61,8 +61,9 @@ impl Rules {
         }
     }
 
-    /// Returns whether the batch is certainly within every limit that could apply to its topic. This does not predict a
-    /// verdict, because it ignores the mode, the actions and the precedence of rules.
+    /// Returns whether the batch is certainly within every limit that could apply to its topic.
+    /// This does not predict a verdict, because it ignores the mode, the actions and the precedence
+    /// of rules.
     pub(super) fn allow(&self, batch: &BatchPlan) -> bool {
         let mut rules = self.rules.iter().filter(|rule| rule.topic == batch.topic);
         self.limits.allow(batch)

@@ -14,14 +14,16 @@ use super::store::SimulatedStore;
 use super::time::{NEVER, sleep};
 use super::world::World;
 
-/// The maximum time for which the proxy may keep a connection after its client has gone: the default `listener.idle_timeout`,
-/// plus one minute for closing.
+/// The maximum time for which the proxy may keep a connection after its client has gone: the
+/// default `listener.idle_timeout`, plus one minute for closing.
 const RELEASE_TIMEOUT_MS: u64 = 660_000;
 /// The interval at which memory is sampled while clients are active.
 pub(super) const SAMPLE_INTERVAL_MS: u64 = 50;
-/// The interval for the rest of the run, and for runs with a claim check, which last up to half an hour.
+/// The interval for the rest of the run, and for runs with a claim check, which last up to half an
+/// hour.
 const LONG_SAMPLE_INTERVAL_MS: u64 = 1000;
-/// The time that the proxy gets to copy archived records to their fallback topic, once all faults and clients have ended.
+/// The time that the proxy gets to copy archived records to their fallback topic, once all faults
+/// and clients have ended.
 const COPY_TIME_MS: u64 = 60_000;
 
 /// Runs a scenario on a new thread, so that it starts with fresh thread-local state.
@@ -40,8 +42,9 @@ pub(super) fn run(scenario: &Scenario) -> History {
 }
 
 async fn simulate(scenario: Scenario) -> History {
-    // The control plane stores times relative to a process-wide start time, which a concurrent test may initialise from the
-    // real clock. Advance the paused clock by a day, so that it is always later than that start time.
+    // The control plane stores times relative to a process-wide start time, which a concurrent test
+    // may initialise from the real clock. Advance the paused clock by a day, so that it is always
+    // later than that start time.
     tokio::time::sleep(Duration::from_hours(24)).await;
     let world = World::new(scenario);
     world.network.install(world.scenario.broker_path);
@@ -91,12 +94,13 @@ async fn simulate(scenario: Scenario) -> History {
             .panics
             .push((world.now(), "the proxy panicked".to_owned()));
     }
-    // Clone the history instead of taking it, because the remaining tasks still write to it when the runtime drops them.
+    // Clone the history instead of taking it, because the remaining tasks still write to it when
+    // the runtime drops them.
     history.clone()
 }
 
-/// Records a sample of the proxy's memory. Returns whether the run has settled, which means that no request can make
-/// further progress.
+/// Records a sample of the proxy's memory. Returns whether the run has settled, which means that no
+/// request can make further progress.
 fn sample(world: &World, operator: &Operator) -> bool {
     let mut sample = Sample {
         at: world.now(),

@@ -1,6 +1,8 @@
-//! Describes one run: the configuration, the clients, the brokers' faults and the operator's actions.
+//! Describes one run: the configuration, the clients, the brokers' faults and the operator's
+//! actions.
 //!
-//! A scenario is plain data. The generator derives one from a seed, and scripted tests define one explicitly.
+//! A scenario is plain data. The generator derives one from a seed, and scripted tests define one
+//! explicitly.
 
 pub(super) mod claims;
 pub(super) mod lifetimes;
@@ -26,11 +28,13 @@ pub(super) const MIB: usize = 1024 * KIB;
 /// The time by which every fault and every quota has ended.
 pub(super) const FAULTS_END: Time = 60_000;
 
-/// The number of a producer's batches among which a partition recognises a duplicate: Kafka's `NUM_BATCHES_TO_RETAIN`.
+/// The number of a producer's batches among which a partition recognises a duplicate: Kafka's
+/// `NUM_BATCHES_TO_RETAIN`.
 pub(super) const RETAINED_BATCHES: usize = 5;
 
-/// The errors with which Kafka's `DelayedProduce` can end a batch that the leader has appended: the replicas are late or too
-/// few, or the broker has lost the leadership, the log directory or the partition meanwhile.
+/// The errors with which Kafka's `DelayedProduce` can end a batch that the leader has appended: the
+/// replicas are late or too few, or the broker has lost the leadership, the log directory or the
+/// partition meanwhile.
 pub(super) const ERRORS_AFTER_APPEND: [i16; 5] = [
     REQUEST_TIMED_OUT,
     NOT_ENOUGH_REPLICAS_AFTER_APPEND,
@@ -79,8 +83,9 @@ pub(super) const AUDIT: Topic = Topic {
 /// The topics for which the broker recompresses each batch and then checks its size again.
 pub(super) const RECOMPRESSING_TOPICS: [Topic; 2] = [EVENTS, AUDIT];
 
-/// The number of partitions of each topic. Partition `p` belongs to group `p % brokers`. The partitions of a group always have
-/// the same leader, so a client that uses one group needs one connection.
+/// The number of partitions of each topic. Partition `p` belongs to group `p % brokers`. The
+/// partitions of a group always have the same leader, so a client that uses one group needs one
+/// connection.
 pub(super) const PARTITIONS: usize = 12;
 
 #[derive(Debug, Clone)]
@@ -118,7 +123,8 @@ impl Scenario {
         }
     }
 
-    /// Returns the time by which every client must have finished. It allows several request timeouts after the last fault.
+    /// Returns the time by which every client must have finished. It allows several request
+    /// timeouts after the last fault.
     pub(super) fn deadline(&self) -> Time {
         self.claims
             .as_ref()
@@ -137,10 +143,11 @@ impl Scenario {
         std::iter::once(&self.rules).chain(reloaded)
     }
 
-    /// Returns whether a batch is too small to exceed any limit of this run, regardless of the mode and the action.
+    /// Returns whether a batch is too small to exceed any limit of this run, regardless of the mode
+    /// and the action.
     pub(super) fn is_within_limits(&self, batch: &BatchPlan) -> bool {
-        /// A size that the brokers and the proxy can handle in every scenario. It is below both `socket.request.max.bytes`
-        /// and the proxy's ceiling.
+        /// A size that the brokers and the proxy can handle in every scenario. It is below both
+        /// `socket.request.max.bytes` and the proxy's ceiling.
         const MAX_BYTES: usize = 4 * MIB;
         batch.max_bytes() <= batch.topic.max_message_bytes.min(MAX_BYTES)
             && self.all_rules().all(|rules| rules.allow(batch))
@@ -205,12 +212,14 @@ pub(super) enum FaultKind {
     Refuse,
     /// The process dies: its connections are closed, and new ones are refused.
     Kill,
-    /// The host dies: its connections stay silent forever, and new ones get no answer during the period.
+    /// The host dies: its connections stay silent forever, and new ones get no answer during the
+    /// period.
     Silence,
 }
 
 impl FaultKind {
-    /// Returns a fault that fails every batch. Any `variant` selects one of the errors after the append.
+    /// Returns a fault that fails every batch. Any `variant` selects one of the errors after the
+    /// append.
     pub(super) const fn errors(after_append: bool, variant: u64) -> Self {
         if after_append {
             let code = ERRORS_AFTER_APPEND[variant as usize % ERRORS_AFTER_APPEND.len()];
@@ -240,7 +249,8 @@ pub(super) struct ClientPlan {
     pub max_in_flight: usize,
     /// The `timeout_ms` of the client's Produce requests.
     pub timeout_ms: i32,
-    /// Whether the client's Produce requests repeat the topic for each partition, and also list topics without partitions.
+    /// Whether the client's Produce requests repeat the topic for each partition, and also list
+    /// topics without partitions.
     pub has_odd_requests: bool,
     pub path: Path,
     pub service: Service,
@@ -278,7 +288,8 @@ impl ClientPlan {
         }
     }
 
-    /// Returns whether the client has a local link, does not misbehave, and is neither delayed nor throttled by the brokers.
+    /// Returns whether the client has a local link, does not misbehave, and is neither delayed nor
+    /// throttled by the brokers.
     pub(super) fn is_healthy(&self) -> bool {
         self.path == Path::LOCAL && self.service == Service::Normal && self.habit == Habit::None
     }
@@ -327,7 +338,8 @@ pub(super) enum Service {
     Slow {
         bytes_per_second: usize,
     },
-    /// A request is answered at once, and the connection is then muted for the announced throttle time.
+    /// A request is answered at once, and the connection is then muted for the announced throttle
+    /// time.
     Quota {
         bytes_per_second: usize,
     },
@@ -346,7 +358,8 @@ pub(super) enum Habit {
         at: Time,
         duration_ms: u64,
     },
-    /// Sends its next request after each response, and then reads nothing while it processes the records.
+    /// Sends its next request after each response, and then reads nothing while it processes the
+    /// records.
     Prefetch {
         processing_ms: u64,
     },
@@ -370,7 +383,8 @@ pub(super) enum Exit {
 
 #[derive(Debug, Clone)]
 pub(super) enum RequestPlan {
-    /// A Produce request. Each batch is for a different partition, and the batches of one topic are adjacent.
+    /// A Produce request. Each batch is for a different partition, and the batches of one topic are
+    /// adjacent.
     Produce(Vec<BatchPlan>),
     Fetch {
         max_bytes: usize,

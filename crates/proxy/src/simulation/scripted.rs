@@ -1,4 +1,5 @@
-//! Tests explicitly defined scenarios. Each must pass all checks, and most tests add their own assertions.
+//! Tests explicitly defined scenarios. Each must pass all checks, and most tests add their own
+//! assertions.
 
 mod claims;
 mod closing;
@@ -27,7 +28,8 @@ use super::time::{NEVER, Time};
 /// The time at which most clients send their first request.
 const START: Time = 2000;
 
-/// Returns a request with `bytes` of 1 kB records, spread over `partitions` partitions of the first group.
+/// Returns a request with `bytes` of 1 kB records, spread over `partitions` partitions of the first
+/// group.
 fn produce(bytes: usize, partitions: usize) -> RequestPlan {
     let batches = (0..partitions).map(|index| BatchPlan {
         topic: LOGS,
@@ -39,7 +41,8 @@ fn produce(bytes: usize, partitions: usize) -> RequestPlan {
     RequestPlan::Produce(batches.collect())
 }
 
-/// Appends an oversized record to the request's first batch. The record exceeds the limit that [`with_rule`] sets.
+/// Appends an oversized record to the request's first batch. The record exceeds the limit that
+/// [`with_rule`] sets.
 fn with_oversized(mut request: RequestPlan) -> RequestPlan {
     if let RequestPlan::Produce(batches) = &mut request {
         batches[0].values.push(100_000);
@@ -111,7 +114,8 @@ fn passes(scenario: &Scenario) -> History {
     history
 }
 
-/// Asserts that the last client's request was acknowledged at its first attempt, and about as fast as without a proxy.
+/// Asserts that the last client's request was acknowledged at its first attempt, and about as fast
+/// as without a proxy.
 #[track_caller]
 fn assert_last_client_is_not_delayed(history: &History) {
     let attempts = &history.requests.last().unwrap().attempts;
@@ -158,8 +162,8 @@ fn a_batch_that_times_out_between_its_copies_writes_no_further_ones() {
         kind: FaultKind::Slow { delay_ms: 1500 },
         period: START..=START + 20_000,
     });
-    // Each write to the side topic holds two records. The first request times out during its second write, and the second
-    // request during its first write.
+    // Each write to the side topic holds two records. The first request times out during its second
+    // write, and the second request during its first write.
     assert_eq!(stored_records(&passes(&scenario), 0), 4 + 2);
 }
 
@@ -258,8 +262,8 @@ fn no_request_is_read_behind_a_divided_batch() {
     scenario.rules.rules[0].limits.batch_bytes = Some(128 * KIB);
     let history = passes(&scenario);
     assert_eq!(stored_records(&history, 0), 15_000);
-    // Requests arrive five times as fast as they are forwarded. If the proxy read ahead, it would hold 12 MB more than it
-    // needs to divide one batch.
+    // Requests arrive five times as fast as they are forwarded. If the proxy read ahead, it would
+    // hold 12 MB more than it needs to divide one batch.
     let max_bytes = history.samples.iter().map(|sample| sample.held_bytes).max();
     assert!(
         (1_000_000..8_000_000).contains(&max_bytes.unwrap()),
@@ -410,8 +414,8 @@ fn a_frozen_bootstrap_server_does_not_delay_a_diversion_between_other_brokers() 
         group: 1,
         ..client(START + 1000, 2, RequestPlan::Produce(batches))
     };
-    // Send the first request before the fault, because the proxy's first diversion obtains a producer id from an arbitrary
-    // broker.
+    // Send the first request before the fault, because the proxy's first diversion obtains a
+    // producer id from an arbitrary broker.
     (producer.connects_at, producer.requests[0].0) = (500, 1000);
     let mut scenario = with_fault(
         FaultKind::Silence,

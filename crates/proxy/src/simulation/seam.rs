@@ -1,4 +1,5 @@
-//! Provides hooks for the production code. They replace its threads with tasks, and report why it closes each connection.
+//! Provides hooks for the production code. They replace its threads with tasks, and report why it
+//! closes each connection.
 //!
 //! A simulation has one thread and one runtime, so the state here is thread-local.
 
@@ -39,7 +40,8 @@ pub(crate) fn spawn_thread(
     Handle::current()
 }
 
-/// Wraps a session so that it is dropped when the server's threads stop, as it is when a real worker's runtime shuts down.
+/// Wraps a session so that it is dropped when the server's threads stop, as it is when a real
+/// worker's runtime shuts down.
 pub(crate) fn until_threads_stop<F: Future>(session: F) -> impl Future<Output = Option<F::Output>> {
     STOP.with_borrow(Clone::clone)
         .run_until_cancelled_owned(wakeups::in_order(session))

@@ -1,8 +1,10 @@
-//! Simulates the object store: `object_store`'s in-memory store, behind a wrapper that adds latency and faults.
+//! Simulates the object store: `object_store`'s in-memory store, behind a wrapper that adds latency
+//! and faults.
 //!
-//! Like S3, the store is strongly consistent and supports conditional writes. A request takes effect halfway through its
-//! latency, and a write does so even if its sender has given up or has exited. Unlike S3, the store has no HTTP responses, so
-//! its errors have no status or code, and a body arrives at once.
+//! Like S3, the store is strongly consistent and supports conditional writes. A request takes
+//! effect halfway through its latency, and a write does so even if its sender has given up or has
+//! exited. Unlike S3, the store has no HTTP responses, so its errors have no status or code, and a
+//! body arrives at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +33,8 @@ use super::world::World;
 pub(super) const STORE_URI: &str = "s3://bucket/claims";
 /// `claim_check.reference_store`, which is another folder of the same bucket.
 pub(super) const REFERENCE_STORE_URI: &str = "s3://bucket/kept";
-/// The wall clock's time at the start of a run. It is 30 seconds before a midnight, at which the objects' folder changes.
+/// The wall clock's time at the start of a run. It is 30 seconds before a midnight, at which the
+/// objects' folder changes.
 const STARTED_AT: Duration = Duration::from_secs(20_000 * 86_400 - 30);
 
 #[derive(Clone)]

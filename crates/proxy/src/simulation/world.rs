@@ -14,7 +14,8 @@ use super::scenario::Scenario;
 use super::scenario::claims::ClaimPlan;
 use super::time::{Clock, Time};
 
-/// The proxy's bootstrap address. The proxy's port for broker `n` is the bootstrap port plus `n + 1`.
+/// The proxy's bootstrap address. The proxy's port for broker `n` is the bootstrap port plus
+/// `n + 1`.
 pub(super) const PROXY_ADDRESS: SocketAddr = SocketAddr::new(
     std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1)),
     19092,

@@ -12,7 +12,8 @@ pub(crate) struct Learned {
 }
 
 impl Learned {
-    /// Drops the topic's own limit if the broker is left to enforce it. The broker does not know a family's limit.
+    /// Drops the topic's own limit if the broker is left to enforce it. The broker does not know a
+    /// family's limit.
     #[inline]
     pub(crate) fn leaving_own_to_broker(self, leaves: bool) -> Self {
         Self {
@@ -30,13 +31,15 @@ impl Learned {
         }
     }
 
-    /// Returns the limit for each record as a one-record batch. No other limit of the batch gate is smaller.
+    /// Returns the limit for each record as a one-record batch. No other limit of the batch gate is
+    /// smaller.
     #[inline]
     pub(crate) fn alone_bytes(self, policy: &TopicPolicy) -> Option<u64> {
         policy.batch_limit_bytes(self.tightest(policy))
     }
 
-    /// Returns whether a batch is within that limit as a whole, and so passes the batch gate whatever records it has.
+    /// Returns whether a batch is within that limit as a whole, and so passes the batch gate
+    /// whatever records it has.
     #[inline]
     pub(crate) fn fits_alone(self, policy: &TopicPolicy, wire_bytes: u64) -> bool {
         self.alone_bytes(policy)

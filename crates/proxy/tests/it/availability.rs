@@ -17,7 +17,8 @@ fn a_bootstrap_server_that_begins_to_hang_is_abandoned_and_not_tried_first_again
     let (first, hangs) = hanging();
     let second = Broker::healthy(&TOPICS);
     let servers = format!("\"{}\", \"{}\"", first.bootstrap(), second.bootstrap());
-    // `Inside` runs no health checks, so the failover is triggered by a client and not by a health check.
+    // `Inside` runs no health checks, so the failover is triggered by a client and not by a health
+    // check.
     let proxy = Inside::start_with(&servers, &first, &[], "");
     hangs.store(true, SeqCst);
     for _ in 0..3 {

@@ -1,4 +1,5 @@
-//! Tests blocked peers on real sockets: brokers that refuse connections or stop reading, and consumers that stop reading.
+//! Tests blocked peers on real sockets: brokers that refuse connections or stop reading, and
+//! consumers that stop reading.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -71,8 +72,8 @@ fn a_close_frees_the_request_for_a_blocked_broker_unless_it_has_acks_0() {
         connection.send_produce(9, acks, &[Part::new(&broker.topic("orders"), records)]);
         drop(connection);
         if acks == 0 {
-            // Had the client expected a response, the proxy would drop its request during this wait. With `acks=0`, the
-            // request must survive.
+            // Had the client expected a response, the proxy would drop its request during this
+            // wait. With `acks=0`, the request must survive.
             std::thread::sleep(Duration::from_secs(2));
             resume.cancel();
             eventually(HANG_TIMEOUT, "both requests arrive", || {
@@ -136,8 +137,8 @@ fn consumers_that_read_nothing_are_closed_only_once_their_sockets_exceed_the_lim
     let mut first = stop_reading(32);
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(closed(), 0.0);
-    // Each connection holds 176 KiB of received data and 64 KiB of unsent data. The memory limit leaves 48 MiB for them, so
-    // at most 204 connections fit.
+    // Each connection holds 176 KiB of received data and 64 KiB of unsent data. The memory limit
+    // leaves 48 MiB for them, so at most 204 connections fit.
     let mut later = stop_reading(340);
     eventually(HANG_TIMEOUT, "the excess connections are closed", || {
         (closed() >= 168.0).then_some(())

@@ -1,5 +1,6 @@
-//! Tests that fetches of topics without tickets stream through unchanged while other topics are redeemed. This must also
-//! hold when a fetch session changes its topics or the configuration is reloaded.
+//! Tests that fetches of topics without tickets stream through unchanged while other topics are
+//! redeemed. This must also hold when a fetch session changes its topics or the configuration is
+//! reloaded.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
@@ -21,7 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::Inside;
 
-/// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
+/// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of
+/// timing.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 /// A topic whose values are never offloaded.
 const OTHER: &str = "others";
@@ -29,8 +31,8 @@ const OTHER: &str = "others";
 const OTHER_BYTES: usize = 400_000;
 /// The fetch limit, for a partition and for the whole response.
 const MAX_BYTES: i32 = 50 << 20;
-/// The limits to which the proxy lowers a fetch of topics with tickets, per partition and in total. They equal
-/// `MIN_PARTITION_BYTES` and `MAX_REQUESTED_BYTES` in `fetch::redeem::request`.
+/// The limits to which the proxy lowers a fetch of topics with tickets, per partition and in total.
+/// They equal `MIN_PARTITION_BYTES` and `MAX_REQUESTED_BYTES` in `fetch::redeem::request`.
 const LOWERED: (i32, i32) = (64 << 10, 8 << 20);
 
 /// Returns a configuration with a `claim_check` section and no rules.
@@ -41,7 +43,8 @@ fn store(issued: &TicketFixture) -> String {
     )
 }
 
-/// Returns a configuration with a `claim_check` section and a rule that offloads and redeems `topics`.
+/// Returns a configuration with a `claim_check` section and a rule that offloads and redeems
+/// `topics`.
 pub fn redeems(issued: &TicketFixture, topics: &str) -> String {
     let rule = format!(
         "{{name: large, topics: ['{topics}'], limits: {{record_bytes: 64KiB}}, action: offload}}"
@@ -100,11 +103,13 @@ impl Halves {
         self.broker.topic(name)
     }
 
-    /// Sends a request and returns its response. If `streams` is true, the request must reach the broker unchanged, and the
-    /// first half of the response must arrive before the broker sends the second. Otherwise, no byte may arrive early.
+    /// Sends a request and returns its response. If `streams` is true, the request must reach the
+    /// broker unchanged, and the first half of the response must arrive before the broker sends the
+    /// second. Otherwise, no byte may arrive early.
     ///
-    /// While the proxy's listing of the object store is stale, it inspects all topics instead of streaming them. This
-    /// happens at startup and on a busy machine, so a request that should stream is retried until it does.
+    /// While the proxy's listing of the object store is stale, it inspects all topics instead of
+    /// streaming them. This happens at startup and on a busy machine, so a request that should
+    /// stream is retried until it does.
     fn ask(
         &self,
         connection: &mut Connection,
@@ -254,7 +259,8 @@ fn one_connection_streams_topics_without_tickets_and_redeems_the_others() {
             assert_eq!(ask(&request(&[&claims], -1), false), (1, 0), "{version}");
         }
         assert_eq!(ask(&request(&[&other], -1), true), (0, 1), "{version}");
-        // Start a session, continue it, add the topic with tickets, continue again, and then remove that topic.
+        // Start a session, continue it, add the topic with tickets, continue again, and then remove
+        // that topic.
         assert_eq!(ask(&request(&[&other], 0), true), (0, 1), "{version}");
         assert_eq!(ask(&request(&[], 1), true), (0, 1), "{version}");
         assert_eq!(ask(&request(&[&claims], 2), false), (1, 1), "{version}");
@@ -290,7 +296,8 @@ fn a_fragmented_fetch_request_is_handled_like_a_complete_one() {
                 let (first, second) = sent.split_at(at);
                 let response = eventually(HANG_TIMEOUT, "the store has been listed", || {
                     connection.send_bytes(first);
-                    // The pause makes it likely that the proxy reads the first piece separately. The test passes either way.
+                    // The pause makes it likely that the proxy reads the first piece separately.
+                    // The test passes either way.
                     std::thread::sleep(Duration::from_millis(20));
                     connection.send_bytes(second);
                     let (correlation, response): (_, FetchResponse) = connection.receive(version);
@@ -320,7 +327,8 @@ fn a_fetch_session_continues_across_reloads_and_follows_the_redeem_setting() {
     );
     let proxy = Inside::start(&halves.broker, &[], &excluded);
     let claims = halves.topic(TOPIC);
-    // The topic is redeemed in all three configurations: with a matching rule, with no rules, and with a rule for another topic.
+    // The topic is redeemed in all three configurations: with a matching rule, with no rules, and
+    // with a rule for another topic.
     for redeeming in [by_rule, store(&issued), redeems(&issued, "nothing")] {
         for version in [12, 16] {
             let connection = &mut proxy.connect();

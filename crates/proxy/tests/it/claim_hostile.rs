@@ -1,5 +1,5 @@
-//! Tests that redeeming leaves batches without tickets unchanged, and keeps a Fetch response within the size that clients
-//! accept.
+//! Tests that redeeming leaves batches without tickets unchanged, and keeps a Fetch response within
+//! the size that clients accept.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -26,7 +26,8 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
     let proxy = Inside::start(&broker, &[], &redeems(&issued, TOPIC));
     let ticket = || issued.record(&issued.ticket());
     let plain = || Record::value("small");
-    // Compaction can leave an empty batch: a producer's last batch keeps its offsets even if all its records are removed.
+    // Compaction can leave an empty batch: a producer's last batch keeps its offsets even if all
+    // its records are removed.
     let empty = batch((0..5).map(|_| plain())).payload([]).count(0);
     let commit = batch([Record::value([0; 6]).key([0, 0, 0, 1])])
         .producer(7, 0, -1)
@@ -39,7 +40,8 @@ fn batches_without_tickets_are_unchanged_between_redeemed_batches() {
         batch([ticket()]).invalid_crc().base_offset(8).build(),
         batch([plain()]).codec(Codec::Zstd).base_offset(9).build(),
     ];
-    // Attribute bit 6 means that the base timestamp is the delete horizon of the batch's tombstones.
+    // Attribute bit 6 means that the base timestamp is the delete horizon of the batch's
+    // tombstones.
     let deletes = batch([plain(), ticket()]).attributes(1 << 6);
     let bearing = [
         batch([ticket()]).build(),
@@ -86,7 +88,8 @@ fn a_redeemed_response_is_capped_at_48_mib_regardless_of_max_bytes() {
     asked.topics[0].partitions[0].partition_max_bytes = i32::MAX;
     let mut connection = proxy.connect();
     let fetched = eventually(HANG_TIMEOUT, "a response is filled up to the cap", || {
-        // On a busy machine, the proxy may respond before it has read the original value from the store.
+        // On a busy machine, the proxy may respond before it has read the original value from the
+        // store.
         let response: FetchResponse = connection.ask(&asked, VERSION);
         let records = response.responses[0].partitions[0].records.clone()?;
         assert!(records.len() <= MOST, "{}", records.len());

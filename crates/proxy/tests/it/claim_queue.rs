@@ -1,5 +1,5 @@
-//! Tests that one connection's requests are offloaded concurrently and forwarded in order. The broker is scripted, and the
-//! object store holds every PUT until the test releases it.
+//! Tests that one connection's requests are offloaded concurrently and forwarded in order. The
+//! broker is scripted, and the object store holds every PUT until the test releases it.
 
 mod held;
 
@@ -23,8 +23,8 @@ use crate::inside::{Inside, MAX_CLOSE_TIME};
 /// The maximum number of queued requests per connection.
 const MAX_QUEUED: usize = 16;
 
-/// A mock S3 server that delays its response to each PUT until the test releases the object. An object is identified by its
-/// first byte.
+/// A mock S3 server that delays its response to each PUT until the test releases the object. An
+/// object is identified by its first byte.
 #[derive(Clone, Default)]
 struct HeldStore {
     state: Arc<(Mutex<State>, Condvar)>,
@@ -115,7 +115,8 @@ impl HeldStore {
         );
     }
 
-    /// Allows the current or future PUTs of these objects to succeed, and waits until they have been answered.
+    /// Allows the current or future PUTs of these objects to succeed, and waits until they have
+    /// been answered.
     fn release(&self, objects: impl IntoIterator<Item = u8>) {
         let objects: BTreeSet<u8> = objects.into_iter().collect();
         let (state, changed) = &*self.state;
@@ -179,8 +180,8 @@ impl Setting {
         Part::new(&self.broker.topic("wide"), records)
     }
 
-    /// Returns a batch with one value that is large enough to be offloaded. The store identifies the value by the byte
-    /// `object`.
+    /// Returns a batch with one value that is large enough to be offloaded. The store identifies
+    /// the value by the byte `object`.
     fn large(&self, object: u8) -> Part {
         self.part(batch([Record::value(vec![object; 100_000])]).build())
     }
@@ -191,8 +192,9 @@ impl Setting {
         self.part(batch((0..records).map(|_| Record::filled(bytes / records))).build())
     }
 
-    /// Returns a batch that the proxy refuses because its key is too large, which offloading cannot fix. `n` makes the key
-    /// unique, because the proxy would treat identical batches as a retry loop.
+    /// Returns a batch that the proxy refuses because its key is too large, which offloading cannot
+    /// fix. `n` makes the key unique, because the proxy would treat identical batches as a retry
+    /// loop.
     fn refused(&self, n: u8) -> Part {
         self.part(batch([Record::value("v").key(vec![n; 2_000])]).build())
     }
@@ -205,8 +207,8 @@ impl Setting {
             .collect()
     }
 
-    /// Lists the Produce requests that the broker has received from `client_id`. Each entry is a correlation id and whether
-    /// the request still contained a large value.
+    /// Lists the Produce requests that the broker has received from `client_id`. Each entry is a
+    /// correlation id and whether the request still contained a large value.
     fn forwarded(&self, client_id: &str) -> Vec<(i32, bool)> {
         let received = self.broker.received_with_key(ApiKey::Produce);
         received
@@ -311,7 +313,8 @@ fn mixed_pipelined_requests_are_forwarded_and_answered_in_order() {
     for piece in bytes.chunks(70_001) {
         connection.send_bytes(piece);
     }
-    // Only Produce requests are queued, so the requests after the first Metadata request cannot start yet.
+    // Only Produce requests are queued, so the requests after the first Metadata request cannot
+    // start yet.
     setting.store.wait_until_held(1..=2);
     setting.store.release((1..=6).rev());
     for (correlation_id, code) in expected {
@@ -527,8 +530,9 @@ fn a_queued_request_is_not_refused_by_a_stale_broker_limit() {
     let sent = setting.send(&mut connection, [setting.large(1), many.clone(), many]);
     setting.store.wait_until_held([1]);
     setting.assert_others_work();
-    // Wait for the pending lookups of the limit by sending another oversized request, which is refused only after they have
-    // finished. No lookup can then return the old limit after it is raised below.
+    // Wait for the pending lookups of the limit by sending another oversized request, which is
+    // refused only after they have finished. No lookup can then return the old limit after it is
+    // raised below.
     let more = setting.part(batch((0..31).map(|_| Record::filled(100))).build());
     assert_eq!(setting.connect("after").produce(9, -1, &[more])[0].code, 10);
     setting.assert_others_work();

@@ -1,4 +1,5 @@
-//! Tests the content gates from a client's side: boundaries, decompression bombs and undecodable batches.
+//! Tests the content gates from a client's side: boundaries, decompression bombs and undecodable
+//! batches.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -61,8 +62,8 @@ fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_siz
     let limited = [value("first"), at([0, 0, 0]), value("last")];
     let bytes = sizegate_test_support::inspect::make::encode(&limited[1], 1).len();
     let whole = records(&limited).len() + 61;
-    // The Java client's estimate: a 61-byte batch header, 21 bytes of record overhead, and the key, value and headers with
-    // their length prefixes.
+    // The Java client's estimate: a 61-byte batch header, 21 bytes of record overhead, and the key,
+    // value and headers with their length prefixes.
     let estimate = 61 + 21 + (2 + 100) + (2 + 1_000) + 1 + (1 + 4 + 1 + 50);
     for (gate, limit, grown) in [
         ("record", bytes, [0, 1, 0]),
@@ -112,9 +113,11 @@ fn every_content_gate_passes_at_its_limit_and_refuses_one_byte_more_with_the_siz
     }
 }
 
-/// Returns a batch with one record of zeros, whose uncompressed size is exactly `uncompressed` bytes.
+/// Returns a batch with one record of zeros, whose uncompressed size is exactly `uncompressed`
+/// bytes.
 fn zeros(codec: Codec, uncompressed: usize) -> Vec<u8> {
-    // The length varints grow with the value, so measure the overhead with a value of almost the final size.
+    // The length varints grow with the value, so measure the overhead with a value of almost the
+    // final size.
     let near = uncompressed - 80;
     let around = 61 + records(&[value(vec![0; near])]).len() - near;
     let content = [value(vec![0; uncompressed - around])];
@@ -132,7 +135,8 @@ fn the_ratio_gate_refuses_one_byte_over_its_limit_and_exempts_small_batches() {
             .find(same)
             .expect("no two sizes have the same wire size");
         let wire = zeros(codec, bytes).len();
-        // The limit is halfway between the ratios of the two sizes, so rounding its last digit cannot change either verdict.
+        // The limit is halfway between the ratios of the two sizes, so rounding its last digit
+        // cannot change either verdict.
         let limit = format!("{:.6}", (bytes as f64 + 0.5) / wire as f64);
         let yaml = format!("rules: [{{name: r, topics: [deep], limits: {{ratio: {limit}}}}}]");
         let proxy = Inside::start(&broker, &[], &yaml);
@@ -229,7 +233,8 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
                     Codec::Lz4,
                     &[value(text(served, 5_000))],
                 );
-                // If this client is starved, its read times out and the test fails. The benchmarks measure latency.
+                // If this client is starved, its read times out and the test fails. The benchmarks
+                // measure latency.
                 assert_eq!(send(&mut connection, &broker, "bombed", batch).code, 0);
                 served += 1;
                 held = held.max(proxy.shared.budget.held_bytes());
@@ -243,8 +248,8 @@ fn concurrent_decompression_bombs_are_refused_while_another_client_is_served() {
         let bombs = &bombs;
         thread::scope(|scope| {
             for n in 0..64 {
-                // Most bombs use zstd, because it gives the smallest requests. With the other codecs, a bomb is a megabyte
-                // or more on the wire.
+                // Most bombs use zstd, because it gives the smallest requests. With the other
+                // codecs, a bomb is a megabyte or more on the wire.
                 let (codec, batch) = &bombs[if n % 8 == 0 { n / 8 % 3 } else { 1 }];
                 scope.spawn(move || explode(*codec, batch));
             }
@@ -270,8 +275,8 @@ fn undecodable_batches_are_refused_under_a_content_limit_unless_the_crc_is_wrong
         let cut = batch_of(codec, &payload, 1);
         let response = send(&mut connection, &broker, "deep", cut.clone());
         let text = response.text.clone().unwrap_or_default();
-        // The proxy may decode enough of the truncated batch to refuse its record as too large. Otherwise, the error is
-        // `INVALID_RECORD (87)`.
+        // The proxy may decode enough of the truncated batch to refuse its record as too large.
+        // Otherwise, the error is `INVALID_RECORD (87)`.
         if response.code == 87 {
             assert!(
                 text.contains("cannot be decoded (codec="),
@@ -286,7 +291,8 @@ fn undecodable_batches_are_refused_under_a_content_limit_unless_the_crc_is_wrong
             0,
             "{codec}"
         );
-        // A batch with a wrong CRC is forwarded for the broker to reject. The scripted broker accepts every batch.
+        // A batch with a wrong CRC is forwarded for the broker to reject. The scripted broker
+        // accepts every batch.
         let mut wrong = cut;
         wrong[17] ^= 1;
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Tests which batches are diverted and which get placeholders. Also tests that a limit that a family member inherits is
-//! observed, but not enforced.
+//! Tests which batches are diverted and which get placeholders. Also tests that a limit that a
+//! family member inherits is observed, but not enforced.
 
 use std::sync::Arc;
 
@@ -48,7 +48,8 @@ fn send(proxy: &Inside, broker: &Broker, batch: Batch) -> Response {
     proxy.connect().produce(9, -1, &parts).remove(0)
 }
 
-/// Returns the sizes of the values that the proxy has forwarded to the broker. Copies for the side topic are not included.
+/// Returns the sizes of the values that the proxy has forwarded to the broker. Copies for the side
+/// topic are not included.
 fn forwarded(broker: &Broker) -> Vec<usize> {
     let requests = broker.received_with_key(ApiKey::Produce).into_iter();
     let topics = requests.flat_map(|request| request.decode::<ProduceRequest>().topic_data);

@@ -1,4 +1,5 @@
-//! Tests misbehaving brokers: a fault affects only one connection, and its client never gets a wrong response.
+//! Tests misbehaving brokers: a fault affects only one connection, and its client never gets a
+//! wrong response.
 
 use std::io::Read as _;
 use std::net::TcpStream;
@@ -51,8 +52,8 @@ fn assert_works(connection: &mut Connection, broker: &Broker) {
     assert_eq!(responses[0].code, 0, "{responses:?}");
 }
 
-/// Asserts that a new connection is served. Retries if the connection is closed, because a short idle timeout can expire on a
-/// busy machine.
+/// Asserts that a new connection is served. Retries if the connection is closed, because a short
+/// idle timeout can expire on a busy machine.
 fn assert_others_work(proxy: &Inside, broker: &Broker) {
     sizegate_test_support::eventually(HANG_TIMEOUT, "another connection is served", || {
         let mut connection = proxy.connect();
@@ -63,8 +64,8 @@ fn assert_others_work(proxy: &Inside, broker: &Broker) {
     });
 }
 
-/// Waits until the proxy's cached limit for `orders` has expired, which takes 5 ms. The proxy must then confirm the limit
-/// before it refuses a batch.
+/// Waits until the proxy's cached limit for `orders` has expired, which takes 5 ms. The proxy must
+/// then confirm the limit before it refuses a batch.
 fn wait_until_limit_needs_confirming(proxy: &Inside) {
     sizegate_test_support::eventually(HANG_TIMEOUT, "the cached limit is older than 10 ms", || {
         let age = proxy.shared.cluster.topic("orders")?.limits_age()?;
@@ -163,8 +164,8 @@ fn refusals_are_merged_whatever_order_the_broker_answers_in() {
     }
 }
 
-/// Makes the broker answer one Produce request with `rubbish`. Asserts that the proxy closes that connection, logs and counts
-/// `reason`, and keeps serving other connections.
+/// Makes the broker answer one Produce request with `rubbish`. Asserts that the proxy closes that
+/// connection, logs and counts `reason`, and keeps serving other connections.
 fn assert_rubbish_closes(
     reason: &str,
     rubbish: impl Fn(&Request, &scripted::Cluster) -> Vec<Step> + Send + Sync + 'static,
@@ -373,8 +374,8 @@ fn a_half_closed_client_gets_all_fifty_responses() {
     assert_closed(&mut connection);
 }
 
-/// Covers two cases. One client half-closes while its request is being evaluated. The other half-closes while its refusals
-/// are queued behind a response from the broker.
+/// Covers two cases. One client half-closes while its request is being evaluated. The other
+/// half-closes while its refusals are queued behind a response from the broker.
 #[test]
 fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_broker() {
     let (resume, until) = pair();
@@ -393,11 +394,13 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
     let judged_id = judged.send_produce(9, -1, &[part(&broker, "orders", 0, 2000)]);
     judged.half_close();
     sizegate_test_support::eventually(HANG_TIMEOUT, "the request is being evaluated", || {
-        // On a stalled machine, the wait for the control plane may have timed out, so the batch may already be refused.
+        // On a stalled machine, the wait for the control plane may have timed out, so the batch may
+        // already be refused.
         let is_refused = proxy.metric("produce_batches_total", &[("verdict", "refused")]) > 0.0;
         (proxy.shared.budget.held_bytes() > 0 || is_refused).then_some(())
     });
-    // Send a valid batch, and then three requests with null records, which the proxy refuses with `INVALID_RECORD (87)`.
+    // Send a valid batch, and then three requests with null records, which the proxy refuses with
+    // `INVALID_RECORD (87)`.
     let mut behind = proxy.connect();
     let ids: Vec<i32> = [300, 0, 0, 0]
         .map(|bytes| {
@@ -431,7 +434,8 @@ fn a_half_closed_client_gets_responses_that_wait_for_the_control_plane_or_the_br
 fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response() {
     let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
-    // Simulate a second broker whose accept queue is full, so that no new connection is established until the queue is emptied.
+    // Simulate a second broker whose accept queue is full, so that no new connection is established
+    // until the queue is emptied.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -461,7 +465,8 @@ fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response
     connection.half_close();
     proxy.wait_for_metric("connections_total", &[], 1.0);
     proxy.wait_for_workers();
-    // Accept all connections and relay them to the scripted broker. The connections that filled the queue send nothing.
+    // Accept all connections and relay them to the scripted broker. The connections that filled the
+    // queue send nothing.
     let to = broker.cluster.address;
     std::thread::spawn(move || {
         for from_proxy in full.incoming() {
@@ -483,13 +488,15 @@ fn a_client_that_half_closes_before_its_broker_is_connected_to_gets_its_response
 #[test]
 fn the_idle_timeout_does_not_apply_while_a_client_waits_for_the_proxy() {
     let broker = Broker::healthy(&topics());
-    // The codec rule makes the proxy buffer each request completely, so a large request must wait for memory.
+    // The codec rule makes the proxy buffer each request completely, so a large request must wait
+    // for memory.
     let limits = "limits: {uncompressed_bytes: 2MB}, codecs: {allow: [none, gzip]}";
     let rules = format!("rules: [{{name: r, topics: [wide], {limits}}}]");
     let listener = ["idle_timeout: 1s", "frame_bytes: 1MiB"];
     let memory = format!("memory: {{budget: 1MiB}}\n{rules}");
     let proxy = Inside::start(&broker, &listener, &memory);
-    // Build the requests before connecting, because on a busy machine that can take longer than the idle timeout.
+    // Build the requests before connecting, because on a busy machine that can take longer than the
+    // idle timeout.
     let to_decode = [Part::new(&broker.topic("wide"), long_to_decode())];
     let parts = [part(&broker, "wide", 0, 800_000)];
     let request =
@@ -510,9 +517,11 @@ fn the_idle_timeout_does_not_apply_while_a_client_waits_for_the_proxy() {
     for_memory.send_bytes(&request[..70_000]);
     proxy.wait_for_metric("memory_waits_total", &[], 1.0);
     std::thread::scope(|scope| {
-        // Start sending the rest of the request now, because the idle timeout applies again as soon as memory is available.
+        // Start sending the rest of the request now, because the idle timeout applies again as soon
+        // as memory is available.
         scope.spawn(|| for_memory.send_bytes(&request[70_000..]));
-        // Wait for twice the idle timeout, which is well within the proxy's five-second timeout for the control plane.
+        // Wait for twice the idle timeout, which is well within the proxy's five-second timeout for
+        // the control plane.
         std::thread::sleep(Duration::from_secs(2));
         held.cancel();
         drop((turns, memory));
@@ -608,7 +617,8 @@ fn acks_0_requests_do_not_disturb_the_responses_to_other_requests() {
             (id, if 300 + round * 50 > 1000 { 10 } else { 0 })
         );
     }
-    // The proxy answers the last request itself, so earlier requests may not have reached the broker yet.
+    // The proxy answers the last request itself, so earlier requests may not have reached the
+    // broker yet.
     sizegate_test_support::eventually(HANG_TIMEOUT, "every valid request has arrived", || {
         (broker.received_with_key(ApiKey::Produce).len() == 35).then_some(())
     });
@@ -621,7 +631,8 @@ fn an_unreachable_broker_resets_the_client_connection_and_is_logged() {
     let address = proxy.address();
     let dead = broker.cluster.address;
     drop(broker);
-    // A child process that another test is spawning can briefly hold a copy of the broker's listening socket.
+    // A child process that another test is spawning can briefly hold a copy of the broker's
+    // listening socket.
     sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's port is closed", || {
         TcpStream::connect(dead).err()
     });
@@ -813,7 +824,8 @@ fn an_address_in_a_coordinator_response_that_comes_in_pieces_is_rewritten() {
     }
 }
 
-/// Checks that many refusals cause only bounded work: limits are read once per topic, without a task for each refusal.
+/// Checks that many refusals cause only bounded work: limits are read once per topic, without a
+/// task for each refusal.
 #[test]
 fn broker_refusals_do_not_spawn_a_task_each() {
     const EACH: usize = 2000;
@@ -844,7 +856,8 @@ fn broker_refusals_do_not_spawn_a_task_each() {
             (0..EACH).map(move |partition| Part::at(&topic, partition as i32, batch.clone()))
         })
         .collect();
-    // Block the control plane. If the proxy spawned tasks to look up limits, they would then still be alive when counted below.
+    // Block the control plane. If the proxy spawned tasks to look up limits, they would then still
+    // be alive when counted below.
     let held = broker.hold_control_plane();
     let mut connection = proxy.connect();
     let responses = connection.produce(3, -1, &parts);

@@ -127,7 +127,8 @@ fn a_request_that_waits_for_memory_is_dropped_when_its_client_closes_unless_it_h
     for acks in [-1, 0] {
         let (broker, proxy) = sidecar("");
         let memory = occupy_memory(&proxy);
-        // The rest of this request fits into the socket buffer, so the client's close reaches the proxy.
+        // The rest of this request fits into the socket buffer, so the client's close reaches the
+        // proxy.
         let produce = request(&broker, acks, Codec::None, 2);
         let mut connection = send(&proxy, &produce[..70_000]);
         proxy.wait_for_metric("memory_waits_total", &[], 1.0);
@@ -175,7 +176,8 @@ fn a_reset_ends_the_work_on_queued_requests_unless_they_have_acks_0() {
         let threads = occupy_decode_threads(&proxy);
         connection.send_bytes(&request(&broker, acks, Codec::Zstd, 60).repeat(3));
         if acks != 0 {
-            // After a half-close, the proxy reads no more from the socket, so it must detect the reset without a read.
+            // After a half-close, the proxy reads no more from the socket, so it must detect the
+            // reset without a read.
             connection.half_close();
         }
         eventually(HANG_TIMEOUT, "the requests are queued", || {

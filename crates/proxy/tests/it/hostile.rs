@@ -1,4 +1,5 @@
-//! Tests misbehaving clients: each affects only its own connection, and declared sizes are never trusted.
+//! Tests misbehaving clients: each affects only its own connection, and declared sizes are never
+//! trusted.
 
 use std::io::Write;
 use std::time::Duration;
@@ -45,10 +46,12 @@ fn assert_closed(connection: &mut Connection) {
     );
 }
 
-/// Asserts that sending `bytes` closes the sender's connection and no other. The bytes are sent in three ways: all at once,
-/// byte by byte, and after a valid request. In the first two cases, the log line must contain `words`.
+/// Asserts that sending `bytes` closes the sender's connection and no other. The bytes are sent in
+/// three ways: all at once, byte by byte, and after a valid request. In the first two cases, the
+/// log line must contain `words`.
 fn assert_closes(bytes: &[u8], words: &[&str]) {
-    // Run the cases in parallel, because in each one the proxy waits two seconds for the client to close its end.
+    // Run the cases in parallel, because in each one the proxy waits two seconds for the client to
+    // close its end.
     std::thread::scope(|scope| {
         scope.spawn(|| {
             assert_closes_one(&broker_and_proxy(), words, |connection, _| {
@@ -63,7 +66,8 @@ fn assert_closes(bytes: &[u8], words: &[&str]) {
                 }
             });
         });
-        // Do not expect `words` here, because after a valid request the proxy reports TLS or HTTP only as an invalid length.
+        // Do not expect `words` here, because after a valid request the proxy reports TLS or HTTP
+        // only as an invalid length.
         let words = ["connection closed"];
         assert_closes_one(&broker_and_proxy(), &words, |connection, broker| {
             assert_works(connection, broker);
@@ -72,8 +76,8 @@ fn assert_closes(bytes: &[u8], words: &[&str]) {
     });
 }
 
-/// Starts a broker and a proxy. Each case needs its own proxy, because a proxy logs only one line per minute for each
-/// client and reason.
+/// Starts a broker and a proxy. Each case needs its own proxy, because a proxy logs only one line
+/// per minute for each client and reason.
 fn broker_and_proxy() -> (Broker, Inside) {
     let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &[], "");
@@ -93,7 +97,8 @@ fn assert_closes_one(
     assert_closed(&mut connection);
     proxy.log_line(&connection, words);
     assert_works(&mut neighbour, broker);
-    // Every valid Produce request here has more than 500 bytes, so a smaller request would come from the invalid bytes.
+    // Every valid Produce request here has more than 500 bytes, so a smaller request would come
+    // from the invalid bytes.
     let forwarded = broker.received();
     assert!(
         forwarded.iter().all(|request| request.body.len() > 500),
@@ -115,10 +120,12 @@ fn a_negative_or_too_short_request_length_closes_the_connection() {
     }
 }
 
-/// Checks that the proxy, like Kafka, closes the connection without waiting for the rest of the header, which may never arrive.
+/// Checks that the proxy, like Kafka, closes the connection without waiting for the rest of the
+/// header, which may never arrive.
 #[test]
 fn a_length_above_the_limit_closes_the_connection_before_the_header_is_complete() {
-    // The cases are a TLS alert and two oversized lengths, each followed by an API key other than Produce.
+    // The cases are a TLS alert and two oversized lengths, each followed by an API key other than
+    // Produce.
     for bytes in [
         &[0x15, 0x03, 0x01, 0x00, 0x02, 0x02, 0x28][..],
         &[0x7f, 0xff, 0xff, 0xff, 0x00, 0x03],
@@ -132,8 +139,8 @@ fn a_length_above_the_limit_closes_the_connection_before_the_header_is_complete(
 fn an_incomplete_request_header_times_out() {
     let (broker, proxy) = broker_and_proxy();
     let sound = frame(&MetadataRequest::default(), 9, 7, None);
-    // The cases are an oversized length (alone, and twice with part of a header), a valid length alone, an incomplete
-    // length, and a frame head that lacks its last byte.
+    // The cases are an oversized length (alone, and twice with part of a header), a valid length
+    // alone, an incomplete length, and a frame head that lacks its last byte.
     let heads: [&[u8]; 6] = [
         &[0x7f, 0xff, 0xff, 0xff],
         &[0x7f, 0xff, 0xff, 0xff, 0x00],
@@ -194,8 +201,8 @@ fn tls_is_identified_even_if_its_first_bytes_are_a_valid_request_length() {
 
 #[test]
 fn a_small_produce_with_a_huge_count_closes_the_connection_and_allocates_nothing() {
-    // Version 9 with a null client id, no tagged fields, no transactional id, `acks=-1`, a timeout, and a count of 2³² − 2
-    // topics.
+    // Version 9 with a null client id, no tagged fields, no transactional id, `acks=-1`, a timeout,
+    // and a count of 2³² − 2 topics.
     let mut body = vec![
         0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0xff, 0xff, 0, 0, 0, 1,
     ];
@@ -234,7 +241,8 @@ fn sasl_tokens_after_a_v0_handshake_may_be_short_or_empty() {
                 request.response(&SaslHandshakeResponse::default()),
             )]);
         }
-        // Treat every frame other than Produce and ApiVersions as a SASL token, and reply with an empty token as PLAIN does.
+        // Treat every frame other than Produce and ApiVersions as a SASL token, and reply with an
+        // empty token as PLAIN does.
         let is_request =
             [ApiKey::Produce as i16, ApiKey::ApiVersions as i16].contains(&request.api_key);
         (!is_request).then(|| vec![Step::Send(vec![0, 0, 0, 0])])
@@ -354,9 +362,9 @@ fn a_partition_with_null_records_is_refused_and_the_others_are_forwarded() {
     }
 }
 
-/// Covers invalid batches that the proxy forwards for the broker to reject, such as a transactional batch without a
-/// transactional id. A broker would refuse the whole request in that case. The proxy must still refuse the other batches of
-/// the request if they violate a rule.
+/// Covers invalid batches that the proxy forwards for the broker to reject, such as a transactional
+/// batch without a transactional id. A broker would refuse the whole request in that case. The
+/// proxy must still refuse the other batches of the request if they violate a rule.
 #[test]
 fn an_invalid_batch_does_not_let_other_batches_in_its_request_bypass_the_limits() {
     let broker = Broker::healthy(&topics());
@@ -416,7 +424,8 @@ fn a_topic_repeated_a_thousand_times_reaches_the_broker_once() {
     let proxy = Inside::start(&broker, &[], "");
     let orders = broker.topic("orders");
     let payments = broker.topic("payments");
-    // The topics alternate, so each batch gets its own topic entry. Every partition of both topics appears 250 times.
+    // The topics alternate, so each batch gets its own topic entry. Every partition of both topics
+    // appears 250 times.
     let parts: Vec<Part> = (0..2000)
         .map(|n| {
             let topic = if n % 2 == 0 { &orders } else { &payments };
@@ -563,7 +572,8 @@ fn a_client_that_does_not_read_its_responses_gets_backpressure() {
             .set_write_timeout(Some(Duration::from_millis(700)))
             .unwrap();
         let request = frame(&produce_request(None, -1, &parts), 9, 1, None).repeat(100);
-        // Write until a write times out, which happens once the unread responses have filled every buffer.
+        // Write until a write times out, which happens once the unread responses have filled every
+        // buffer.
         let mut sent = 0usize;
         while let Ok(n) = connection.stream().write(&request[sent % request.len()..]) {
             sent += n;
@@ -592,8 +602,8 @@ fn a_refused_request_releases_its_memory_while_the_connection_stays_open() {
     proxy.wait_until_nothing_is_held();
 }
 
-/// Sends a Produce request of exactly `request_bytes` to 120 partitions of `many`. Asserts that the frame gate refuses every
-/// partition and that the connection stays usable.
+/// Sends a Produce request of exactly `request_bytes` to 120 partitions of `many`. Asserts that the
+/// frame gate refuses every partition and that the connection stays usable.
 fn produce_oversized(
     proxy: &Inside,
     broker: &Broker,
@@ -697,7 +707,8 @@ fn an_oversized_acks_0_request_is_dropped_and_one_of_another_api_closes_the_conn
 fn an_oversized_produce_with_an_impossible_count_closes_the_connection() {
     let broker = Broker::healthy(&topics());
     let proxy = Inside::start(&broker, &["frame_bytes: 1MiB"], "");
-    // `lies` declares more entries than its bytes can hold, and `short` has 500 extra bytes after its body.
+    // `lies` declares more entries than its bytes can hold, and `short` has 500 extra bytes after
+    // its body.
     let sound = frame(
         &produce_request(None, -1, &[part(&broker, "wide", 0, 3_000_000)]),
         9,
@@ -792,7 +803,8 @@ fn responses_before_a_malformed_request_still_arrive() {
         let id = connection.send_produce(9, -1, &[part(&broker, "orders", 0, 300)]);
         // Send an invalid length, followed by many bytes that the proxy will never parse.
         connection.send_bytes(&[&[0xff; 8][..], &[1; 100_000]].concat());
-        // Read only after the proxy has ended the session. If it wrongly reset the connection, the response could then be lost.
+        // Read only after the proxy has ended the session. If it wrongly reset the connection, the
+        // response could then be lost.
         wait_for_first_byte(&connection);
         proxy.wait_for_workers();
         assert_eq!(connection.receive_produce(9).map(|(id, _)| id), Ok(id));
@@ -827,7 +839,8 @@ fn clients_that_stop_in_the_middle_of_large_requests_starve_nobody() {
     });
     // The pools have 3 MiB and 4 MiB, and each waiting connection holds the start of its request.
     assert!(proxy.shared.budget.held_bytes() <= (7 << 20) + 6 * (256 << 10));
-    // Small requests are served while the stalled clients wait, whether they arrive whole or in two pieces.
+    // Small requests are served while the stalled clients wait, whether they arrive whole or in two
+    // pieces.
     let mut working = proxy.connect();
     let waits = proxy.metric("memory_waits_total", &[]);
     for _ in 0..20 {

@@ -18,8 +18,8 @@ fn part(broker: &Broker, batch: Vec<u8>) -> Part {
     Part::new(&broker.topic("orders"), batch.into())
 }
 
-/// Covers a decompression bomb that is being decoded when the broker closes the connection. The abandoned decode must not keep
-/// its thread or its memory.
+/// Covers a decompression bomb that is being decoded when the broker closes the connection. The
+/// abandoned decode must not keep its thread or its memory.
 #[test]
 fn a_decode_releases_its_thread_and_its_memory_after_its_connection_has_closed() {
     let close = CancellationToken::new();

@@ -1,6 +1,6 @@
-//! Tests the streaming of Fetch responses and Produce requests. A Produce request is streamed if its headers alone show
-//! that it passes. Streamed bytes must all arrive without being buffered. If a rule forbids a request, none of it may be
-//! forwarded.
+//! Tests the streaming of Fetch responses and Produce requests. A Produce request is streamed if
+//! its headers alone show that it passes. Streamed bytes must all arrive without being buffered. If
+//! a rule forbids a request, none of it may be forwarded.
 
 mod hostile;
 
@@ -21,11 +21,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::inside::{Inside, MAX_CLOSE_TIME};
 
-/// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of timing.
+/// A delay that gives a faulty proxy time to misbehave. A correct proxy passes regardless of
+/// timing.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
 const MIB: usize = 1 << 20;
-/// The maximum memory that the proxy may hold for a streamed request. It allows for the bytes that are read along with the
-/// headers.
+/// The maximum memory that the proxy may hold for a streamed request. It allows for the bytes that
+/// are read along with the headers.
 const LITTLE: usize = MIB;
 
 fn topics() -> [(&'static str, i32, u64); 2] {
@@ -63,7 +64,8 @@ fn wait_until_arrives(broker: &Broker, bytes: usize) {
     );
 }
 
-/// Sends a frame except for its `last` bytes, and waits until the broker has received that prefix. Returns the unsent bytes.
+/// Sends a frame except for its `last` bytes, and waits until the broker has received that prefix.
+/// Returns the unsent bytes.
 fn all_arrives_but<'a>(
     last: usize,
     frame: &'a [u8],
@@ -136,8 +138,8 @@ fn a_multi_partition_produce_streams_once_its_last_batch_header_arrives() {
     proxy.wait_until_nothing_is_held();
 }
 
-/// Returns the requests that the proxy must buffer completely before forwarding. Each entry has a name, a configuration and
-/// a frame.
+/// Returns the requests that the proxy must buffer completely before forwarding. Each entry has a
+/// name, a configuration and a frame.
 fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let orders = broker.topic("orders");
     let other = broker.topic("other");
@@ -169,7 +171,8 @@ fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
             "client" => {
                 "rules: [{name: r, topics: [orders], clients: {client_ids: [passing]}, limits: {batch_bytes: 1MiB}}]"
             }
-            // 200 records of 10,000 bytes total 2,002,397 bytes, and each may grow by 11 bytes when the broker rewrites it.
+            // 200 records of 10,000 bytes total 2,002,397 bytes, and each may grow by 11 bytes when
+            // the broker rewrites it.
             "growing" => {
                 "rules: [{name: r, topics: [orders], limits: {uncompressed_bytes: 2003600}}]"
             }
@@ -189,7 +192,8 @@ fn held(broker: &Broker) -> Vec<(&'static str, &'static str, Vec<u8>)> {
         produce(9, 1, -1, &parts)
     };
     let mut with_tags = one(plain());
-    // Append one byte after the final tagged fields. A request is streamed only if nothing but empty tags follows its records.
+    // Append one byte after the final tagged fields. A request is streamed only if nothing but
+    // empty tags follows its records.
     with_tags.push(0);
     let length = (with_tags.len() as u32 - 4).to_be_bytes();
     with_tags[..4].copy_from_slice(&length);
@@ -251,7 +255,8 @@ fn a_produce_that_its_headers_cannot_clear_is_buffered_before_it_is_forwarded() 
         let mut connection = proxy.connect();
         let before = broker.received_with_key(ApiKey::Produce).len();
         connection.send_bytes(&frame[..frame.len() - 1]);
-        // Wait until the proxy has reserved memory for the whole frame, which shows that it is buffering.
+        // Wait until the proxy has reserved memory for the whole frame, which shows that it is
+        // buffering.
         eventually(HANG_TIMEOUT, name, || {
             (proxy.shared.budget.held_bytes() >= frame.len()).then_some(())
         });
@@ -299,8 +304,8 @@ fn a_client_disconnect_mid_request_closes_the_broker_connection_and_counts_no_ba
     proxy.wait_until_nothing_is_held();
 }
 
-/// Starts a broker that withholds its first response on each connection until `resume` is cancelled. Only Produce responses
-/// are withheld.
+/// Starts a broker that withholds its first response on each connection until `resume` is
+/// cancelled. Only Produce responses are withheld.
 fn slow_at_first(resume: &CancellationToken) -> Broker {
     let resume = resume.clone();
     Broker::start(&topics(), move |request, cluster| {
@@ -325,8 +330,8 @@ fn a_client_that_half_closes_mid_request_gets_its_earlier_responses() {
         || (broker.received_with_key(ApiKey::Produce).len() == 1).then_some(()),
     );
     connection.half_close();
-    // Sleep to let the half-close arrive. The test cannot wait for an event, because the half-close is queued behind unread
-    // bytes.
+    // Sleep to let the half-close arrive. The test cannot wait for an event, because the half-close
+    // is queued behind unread bytes.
     std::thread::sleep(SETTLE_TIME);
     proxy.wait_for_workers();
     resume.cancel();
@@ -401,7 +406,8 @@ fn a_broker_disconnect_during_a_streaming_request_closes_the_client_connection()
     proxy.wait_until_nothing_is_held();
 }
 
-/// Returns a mix of large and small Produce requests, both as one byte stream and as separate frames.
+/// Returns a mix of large and small Produce requests, both as one byte stream and as separate
+/// frames.
 fn stream(broker: &Broker, version: i16) -> (Vec<u8>, Vec<Vec<u8>>) {
     let sizes = [300_000, 300, 66_500, 600, 500_000, 1_000_000, 70_000, 300];
     let frames: Vec<Vec<u8>> = sizes
@@ -418,8 +424,8 @@ fn requests_cut_at_every_boundary_arrive_byte_for_byte() {
     let proxy = Inside::start(&broker, &[], "");
     for version in [7, 9, 13] {
         let (stream, frames) = stream(&broker, version);
-        // Cut each frame near these positions: the length prefix, the request header, the batch header, byte 512 (the proxy
-        // peeks at 512 bytes) and the last byte.
+        // Cut each frame near these positions: the length prefix, the request header, the batch
+        // header, byte 512 (the proxy peeks at 512 bytes) and the last byte.
         let mut cuts = Vec::new();
         let mut at = 0;
         for frame in &frames {
@@ -523,7 +529,8 @@ fn fetch(broker: &Broker, version: i16, correlation: i32, client_id: &str) -> Ve
     frame(&request, version, correlation, Some(client_id))
 }
 
-/// Returns the batch sizes for each partition of the nth Fetch response. Some partitions have no batches.
+/// Returns the batch sizes for each partition of the nth Fetch response. Some partitions have no
+/// batches.
 fn served(nth: usize) -> Vec<Vec<usize>> {
     match nth % 8 {
         0 => vec![vec![MIB]],
@@ -543,7 +550,8 @@ fn served(nth: usize) -> Vec<Vec<usize>> {
     }
 }
 
-/// Starts a broker that answers Fetch requests. If `piece` is set, each response is sent in pieces of at least that size.
+/// Starts a broker that answers Fetch requests. If `piece` is set, each response is sent in pieces
+/// of at least that size.
 fn serving(piece: Option<usize>) -> Broker {
     let made = std::sync::OnceLock::<Vec<FetchResponse>>::new();
     Broker::start(&topics(), move |request, cluster| {
@@ -565,8 +573,8 @@ fn serving(piece: Option<usize>) -> Broker {
     })
 }
 
-/// Returns a stream of 40 requests, of which every fifth is a Produce and the others are Fetches. Also returns the responses
-/// that the broker sends on a direct connection.
+/// Returns a stream of 40 requests, of which every fifth is a Produce and the others are Fetches.
+/// Also returns the responses that the broker sends on a direct connection.
 fn fetches(broker: &Broker, version: i16) -> (Vec<u8>, Vec<Vec<u8>>) {
     let requests: Vec<Vec<u8>> = (0..40)
         .map(|nth| match nth % 5 {
@@ -648,7 +656,8 @@ fn spliced_fetch_responses_are_sampled_one_in_sixteen_and_weighted_in_metrics() 
     let orders = [("topic", "orders")];
     let mut expected = 0.0;
     for nth in 0..48 {
-        // The response has 40 batches with a total of 640,000 bytes, which is large enough to be spliced.
+        // The response has 40 batches with a total of 640,000 bytes, which is large enough to be
+        // spliced.
         connection.send_bytes(&fetch(&broker, 12, 2, "passing"));
         connection.read_frame().unwrap();
         if nth % 16 == 0 {

@@ -31,16 +31,16 @@ const KINDS: [&str; 8] = [
     "coordinator",
 ];
 
-/// Returns the offsets at which to cut a response of this size: inside and after its length prefix, inside and after its
-/// header, inside its body, and before its last byte.
+/// Returns the offsets at which to cut a response of this size: inside and after its length prefix,
+/// inside and after its header, inside its body, and before its last byte.
 fn cuts(bytes: usize) -> Vec<usize> {
     let mut cuts = vec![1, 3, 4, 6, 8, 9, 40.min(bytes / 2), bytes / 2, bytes - 1];
     cuts.dedup();
     cuts
 }
 
-/// Starts one client for each combination of request kind and cut. Only the response to a client's first request is cut.
-/// Every second client also pipelines two more requests.
+/// Starts one client for each combination of request kind and cut. Only the response to a client's
+/// first request is cut. Every second client also pipelines two more requests.
 fn clients(in_pieces: &SplittingBroker, proxy: &Inside) -> Vec<Waiting> {
     let mut clients = Vec::new();
     for kind in KINDS {
@@ -62,7 +62,8 @@ fn clients(in_pieces: &SplittingBroker, proxy: &Inside) -> Vec<Waiting> {
                 requests.extend(request(kind, broker, 3, "whole"));
                 expected.extend([second.clone(), third.clone()]);
             }
-            // Send all requests in one write, so that the proxy has read them all by the time the broker receives the first.
+            // Send all requests in one write, so that the proxy has read them all by the time the
+            // broker receives the first.
             let mut connection = proxy.connect();
             connection.send_bytes(&requests);
             clients.push(Waiting {
@@ -121,7 +122,8 @@ fn a_broker_that_pauses_for_longer_than_the_idle_timeout_is_waited_for() {
     let clients = clients(&in_pieces, &proxy);
     in_pieces.wait_for_first_pieces(clients.len());
     std::thread::scope(|scope| {
-        // Start reading before the second piece is sent. Otherwise, a client that is slow to start could reach the idle timeout.
+        // Start reading before the second piece is sent. Otherwise, a client that is slow to start
+        // could reach the idle timeout.
         scope.spawn(|| assert_all_receive_expected(clients, false));
         std::thread::sleep(IDLE * 2);
         in_pieces.resume.cancel();

@@ -1,5 +1,6 @@
-//! Tests the fast path for consecutive small requests with identical headers. Each request must be checked against the
-//! current rules using its own size. It must also be counted once and answered in order.
+//! Tests the fast path for consecutive small requests with identical headers. Each request must be
+//! checked against the current rules using its own size. It must also be counted once and answered
+//! in order.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_test_support::client::{frame, produce_request};
@@ -112,7 +113,8 @@ fn a_reload_or_a_new_topic_or_client_id_takes_effect_on_the_next_request() {
     assert_eq!(producer.codes(&[900, 900]), [0, 0]);
     producer.client_id = "two";
     assert_eq!(producer.codes(&[902, 899]), [10, 0]);
-    // This ApiVersions request has a different client id. The next Produce request must still be evaluated as client `two`.
+    // This ApiVersions request has a different client id. The next Produce request must still be
+    // evaluated as client `two`.
     producer.connection.api_versions("some", "1.0");
     assert_eq!(producer.codes(&[903]), [10]);
 }

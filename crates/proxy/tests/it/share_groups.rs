@@ -1,4 +1,5 @@
-//! Tests share consumers against a scripted broker. The tests cover draining, and tickets whose objects cannot be read yet.
+//! Tests share consumers against a scripted broker. The tests cover draining, and tickets whose
+//! objects cannot be read yet.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

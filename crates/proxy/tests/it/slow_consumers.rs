@@ -1,5 +1,5 @@
-//! Tests that a consumer that was away receives a value from a slow store, although its response also has plain records. The
-//! simulation tests the exact waits and their exceptions.
+//! Tests that a consumer that was away receives a value from a slow store, although its response
+//! also has plain records. The simulation tests the exact waits and their exceptions.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -24,7 +24,8 @@ const TOPICS: [(&str, i32, u64); 2] = [("plain", 1, 1 << 20), ("scans", 1, 1 << 
 const VALUE_BYTES: usize = 100_000;
 const ABSENCE: Duration = Duration::from_secs(4);
 
-/// A proxy that has offloaded one value. Its broker returns a plain record to every request, and the ticket once it is shown.
+/// A proxy that has offloaded one value. Its broker returns a plain record to every request, and
+/// the ticket once it is shown.
 struct Setting {
     broker: Broker,
     store: S3,
@@ -83,7 +84,8 @@ impl Setting {
         }
     }
 
-    /// Asserts that `poll`, which returns the records of each partition, waits for the value after an absence.
+    /// Asserts that `poll`, which returns the records of each partition, waits for the value after
+    /// an absence.
     fn assert_waits(&self, mut poll: impl FnMut() -> Vec<Bytes>) {
         assert_eq!(poll().len(), 1);
         std::thread::sleep(ABSENCE);

@@ -1,8 +1,9 @@
 //! Tests that no transfer waits for a kernel timer, regardless of the size of the socket buffers.
 //!
-//! A relay on each side of the proxy sends small pieces from separate memory pages, as a broker's `sendfile` does. A TCP
-//! segment can hold only a limited number of pages, so these pieces produce segments that are not full. Linux delays such a
-//! segment if the proxy has signalled that more data follows.
+//! A relay on each side of the proxy sends small pieces from separate memory pages, as a broker's
+//! `sendfile` does. A TCP segment can hold only a limited number of pages, so these pieces produce
+//! segments that are not full. Linux delays such a segment if the proxy has signalled that more
+//! data follows.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -20,10 +21,11 @@ use crate::inside::Inside;
 
 /// The deadline for all transfers with one setting, which normally take a few seconds.
 const DEADLINE: Duration = Duration::from_mins(1);
-/// The shortest pause within a response that counts as a stall: the kernel's 200 ms timer, less a margin for rounding.
+/// The shortest pause within a response that counts as a stall: the kernel's 200 ms timer, less a
+/// margin for rounding.
 const STALL: Duration = Duration::from_millis(190);
-/// The number of stalls tolerated per setting. A busy machine causes a few. The bug that this test detects, too low a limit
-/// on unsent data in small buffers, causes dozens.
+/// The number of stalls tolerated per setting. A busy machine causes a few. The bug that this test
+/// detects, too low a limit on unsent data in small buffers, causes dozens.
 const MAX_STALLS: usize = 20;
 const ROUNDS: usize = 12;
 const SIZES: [usize; 6] = [1_000, 70_000, 270_000, 400_000, 1_000_000, 4_000_000];
@@ -88,8 +90,9 @@ fn receive(connection: &Connection) -> (usize, usize) {
     (bytes, stalls)
 }
 
-/// Runs `transfer` for each socket buffer setting and each size, with increasing offsets. `transfer` returns its number of
-/// stalls. Asserts that the stalls and the elapsed time of each setting stay within their limits.
+/// Runs `transfer` for each socket buffer setting and each size, with increasing offsets.
+/// `transfer` returns its number of stalls. Asserts that the stalls and the elapsed time of each
+/// setting stay within their limits.
 fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64) -> usize) {
     for setting in SETTINGS {
         let broker = Broker::start(&[("orders", 1, 10_000_000)], |request, _| {
@@ -122,7 +125,8 @@ fn assert_no_stalls(transfer: impl Fn(&mut Connection, &Broker, usize, i64) -> u
 
 #[test]
 fn responses_do_not_wait_for_a_kernel_timer() {
-    // The offset must advance, because the proxy copies instead of splicing when a consumer refetches the same offset.
+    // The offset must advance, because the proxy copies instead of splicing when a consumer
+    // refetches the same offset.
     assert_no_stalls(|connection, broker, bytes, offset| {
         let topics = [(
             broker.topic("orders"),
@@ -143,7 +147,8 @@ fn requests_do_not_wait_for_a_kernel_timer() {
     assert_no_stalls(|connection, broker, bytes, _| {
         let part = Part::new(&broker.topic("orders"), batch_of_bytes(bytes).build());
         assert_eq!(connection.produce(9, -1, &[part])[0].code, 0);
-        // Report no stalls, because the client cannot observe those between the proxy and the broker. Only the deadline applies.
+        // Report no stalls, because the client cannot observe those between the proxy and the
+        // broker. Only the deadline applies.
         0
     });
 }

@@ -10,8 +10,8 @@ use sizegate_test_support::{ErrorKind, Part, Record, batch, batch_of_bytes};
 
 use crate::inside::Inside;
 
-/// Returns a broker that fails the second Produce request. The response has a throttle time, and reports `INVALID_RECORD
-/// (87)` for the request's second record.
+/// Returns a broker that fails the second Produce request. The response has a throttle time, and
+/// reports `INVALID_RECORD (87)` for the request's second record.
 fn failing_second(max_message_bytes: u64) -> Broker {
     let count = AtomicI32::new(0);
     Broker::start(&[("logs", 4, max_message_bytes)], move |request, _| {
@@ -194,8 +194,8 @@ fn batches_that_grow_when_they_are_divided_stay_within_the_large_pool() {
     let rule =
         "rules: [{name: r, topics: [logs], action: divert, limits: {uncompressed_bytes: 100KiB}}]";
     let proxy = Inside::start(&broker, &[], &format!("memory: {{limit: 64MiB}}\n{rule}"));
-    // Each batch compresses to 60 kB because its records are identical. Once a batch is divided, its parts are compressed
-    // separately and total 3 MB.
+    // Each batch compresses to 60 kB because its records are identical. Once a batch is divided,
+    // its parts are compressed separately and total 3 MB.
     let records = batch(vec![Record::random(60_000, 1); 50])
         .codec(sizegate_protocol::vocabulary::Codec::Zstd)
         .build();

@@ -1,7 +1,8 @@
-//! Remembers the uploads that finished for a request that did not, so that its retry continues where it stopped.
+//! Remembers the uploads that finished for a request that did not, so that its retry continues
+//! where it stopped.
 //!
-//! A retry's ticket has the time of the original upload. An erasure since then therefore covers it, as it would have covered
-//! the ticket of the first attempt.
+//! A retry's ticket has the time of the original upload. An erasure since then therefore covers it,
+//! as it would have covered the ticket of the first attempt.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -11,7 +12,8 @@ use sizegate_ticket::ObjectKey;
 
 use crate::system;
 
-/// The time for which an upload is reused: the longest default delivery timeout of any client (librdkafka's).
+/// The time for which an upload is reused: the longest default delivery timeout of any client
+/// (librdkafka's).
 const MAX_AGE: Duration = Duration::from_mins(5);
 
 /// The maximum number of remembered uploads, which take about 3 MB.
@@ -49,7 +51,8 @@ fn is_recent(started: SystemTime) -> bool {
     system::age_of(started).is_some_and(|age| age < MAX_AGE)
 }
 
-/// The finished uploads of one request. They are remembered when this is dropped, unless they were cleared.
+/// The finished uploads of one request. They are remembered when this is dropped, unless they were
+/// cleared.
 pub(super) struct Finished<'a> {
     unused: &'a UnusedUploads,
     uploads: Mutex<Vec<(ObjectKey, SystemTime)>>,

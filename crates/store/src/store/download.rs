@@ -38,7 +38,8 @@ impl Store {
     /// Reads an object that must have this many bytes. An object of another size is not read.
     ///
     /// # Errors
-    /// [`FailureClass::Corrupt`] is certain at the first attempt; [`FailureClass::Missing`] is the result of one request.
+    /// [`FailureClass::Corrupt`] is certain at the first attempt; [`FailureClass::Missing`] is the
+    /// result of one request.
     pub async fn get(&self, key: &ObjectKey, bytes: u64) -> Result<Bytes, Failure> {
         match self.download(key, bytes, |object| object).await? {
             Download::Read(object) => Ok(object),
@@ -92,8 +93,8 @@ impl Store {
         started.map_err(|error| Failure::of(&error))
     }
 
-    /// Checks that the store's listing confirms a response's unexpected size, because any web server can answer 200 with a
-    /// page of its own.
+    /// Checks that the store's listing confirms a response's unexpected size, because any web
+    /// server can answer 200 with a page of its own.
     async fn confirm_size(&self, path: &Path, found: u64, expected: usize) -> Result<(), Failure> {
         if self.is_local() || self.listed_size(path).await? == Some(found) {
             return Ok(());
@@ -107,7 +108,8 @@ impl Store {
         ))
     }
 
-    /// Reads an object of up to `max_bytes`, or returns `None` if the store says that it does not exist.
+    /// Reads an object of up to `max_bytes`, or returns `None` if the store says that it does not
+    /// exist.
     pub(crate) async fn get_small(
         &self,
         key: &ObjectKey,

@@ -13,8 +13,8 @@ use crate::failure::Failure;
 const PAGE_OBJECTS: usize = 1_000;
 
 impl Store {
-    /// Calls `visit` once for each object below a prefix, holding one page at a time. After a transient failure the
-    /// listing resumes from the last key.
+    /// Calls `visit` once for each object below a prefix, holding one page at a time. After a
+    /// transient failure the listing resumes from the last key.
     ///
     /// # Errors
     /// The listing is incomplete.

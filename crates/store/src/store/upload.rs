@@ -16,14 +16,15 @@ use crate::system;
 
 /// For larger objects, a HEAD request costs little compared with a needless upload.
 const MAX_BLIND_PUT_BYTES: usize = 1024 * 1024;
-/// Linux buffers up to this many bytes of an upload (`net.ipv4.tcp_wmem`); their progress cannot be observed.
+/// Linux buffers up to this many bytes of an upload (`net.ipv4.tcp_wmem`); their progress cannot be
+/// observed.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// The condition under which an existing, recent object is used as it is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reuse {
-    /// It was read back, and has the same bytes. Writing a value every time would pile up versions, and needs the permission to
-    /// delete on GCS.
+    /// It was read back, and has the same bytes. Writing a value every time would pile up versions,
+    /// and needs the permission to delete on GCS.
     SameBytes,
     /// It has the same size.
     SameSize,
@@ -42,7 +43,8 @@ struct PendingPut<'a> {
 }
 
 impl PendingPut<'_> {
-    /// Returns whether an existing object is recent and has the right size. A store whose clock is ahead has just written it.
+    /// Returns whether an existing object is recent and has the right size. A store whose clock is
+    /// ahead has just written it.
     fn may_reuse(&self, existing: &ObjectMeta) -> bool {
         let written: SystemTime = existing.last_modified.into();
         existing.size == self.object.len() as u64
@@ -59,8 +61,8 @@ fn unless_transient<T>(read: Result<T, object_store::Error>) -> Result<Option<T>
 }
 
 impl Store {
-    /// Ensures that the object exists. An existing one is written again if it is older than `renew_after` or has
-    /// other bytes. A ticket may be forwarded only after this has succeeded.
+    /// Ensures that the object exists. An existing one is written again if it is older than
+    /// `renew_after` or has other bytes. A ticket may be forwarded only after this has succeeded.
     ///
     /// # Errors
     /// The object may or may not exist.
@@ -74,7 +76,8 @@ impl Store {
             .await
     }
 
-    /// Like [`Store::put`], for an object that has just been read intact. It is uploaded only if it is old, or no longer exists.
+    /// Like [`Store::put`], for an object that has just been read intact. It is uploaded only if it
+    /// is old, or no longer exists.
     ///
     /// # Errors
     /// The object may be older than `renew_after`.
@@ -160,13 +163,15 @@ impl Store {
         let details = ErrorDetails::of(&error);
         let is_unsupported = details.is_not_implemented(&error);
         if !is_unsupported && !failure.is_already_stored(&error) {
-            // MinIO answers a conditional write of an existing object by closing the connection mid-request.
+            // MinIO answers a conditional write of an existing object by closing the connection
+            // mid-request.
             put.checks_first
                 .fetch_or(details.is_connection_lost(), Relaxed);
             return Err(failure);
         }
         put.checks_first.store(true, Relaxed);
-        // The object may be about to be deleted, so "already exists" counts only once the object has been seen.
+        // The object may be about to be deleted, so "already exists" counts only once the object
+        // has been seen.
         if let Some(existing) = self.find_existing(&put.path).await? {
             return self.renew(put, &existing).await;
         }
@@ -177,8 +182,8 @@ impl Store {
         Ok(PutOutcome::Created)
     }
 
-    /// Returns `None` unless the object is known to exist. Writing it is harmless in every other case, including the
-    /// 403 that S3 returns for a missing key to credentials that may not list.
+    /// Returns `None` unless the object is known to exist. Writing it is harmless in every other
+    /// case, including the 403 that S3 returns for a missing key to credentials that may not list.
     async fn find_existing(&self, path: &Path) -> Result<Option<ObjectMeta>, Failure> {
         unless_transient(self.client().head(path).await)
     }

@@ -1,6 +1,7 @@
 //! Sends large request bodies in chunks and records each chunk as progress.
 //!
-//! `object_store`'s own client hides the request body, so this module builds a second client from the same options.
+//! `object_store`'s own client hides the request body, so this module builds a second client from
+//! the same options.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -23,7 +24,8 @@ const CHUNK_BYTES: usize = 64 * 1024;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// An HTTP client for uploads. It is built on first use, because loading root certificates takes time.
+/// An HTTP client for uploads. It is built on first use, because loading root certificates takes
+/// time.
 #[derive(Debug)]
 pub(super) struct UploadClient {
     options: ClientOptions,
@@ -90,7 +92,8 @@ fn http_error(error: reqwest::Error) -> HttpError {
     HttpError::new(kind, error.without_url())
 }
 
-/// Applies every client option that `store_options` can set. `object_store` has validated the values already.
+/// Applies every client option that `store_options` can set. `object_store` has validated the
+/// values already.
 fn build(options: &ClientOptions) -> Result<Client, BoxError> {
     let text = |key: Key| options.get_config_value(&key);
     let is_on = |key: Key| super::is_on(options, key);

@@ -4,8 +4,10 @@
 //!
 //! * Reading ahead never waits. It takes only free memory, and at most a quarter of the pool.
 //! * A needed read takes that memory back at once, by evicting the value or cancelling its read.
-//! * A failed attempt is forgotten, unless a consumer has asked for the value meanwhile. It then continues as a needed read.
-//! * After an attempt that the store has failed or throttled, nothing is read ahead until a needed read succeeds.
+//! * A failed attempt is forgotten, unless a consumer has asked for the value meanwhile. It then
+//!   continues as a needed read.
+//! * After an attempt that the store has failed or throttled, nothing is read ahead until a needed
+//!   read succeeds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +25,8 @@ use super::wanted::{ValueKey, WantedValue};
 
 use crate::system;
 
-/// The time for which nothing is read ahead after a needed read has lacked memory. More would be read twice.
+/// The time for which nothing is read ahead after a needed read has lacked memory. More would be
+/// read twice.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// A read's memory, which a cancellation releases without waiting for the read's task.
@@ -97,8 +100,9 @@ impl ValueReader {
         self.reader.lock().unclaimed.is_paused()
     }
 
-    /// Starts reading a value that a consumer is expected to ask for soon, unless it is already known. Returns `false` if
-    /// nothing can be read ahead at the moment, because memory is short or the store is busy or failing.
+    /// Starts reading a value that a consumer is expected to ask for soon, unless it is already
+    /// known. Returns `false` if nothing can be read ahead at the moment, because memory is short
+    /// or the store is busy or failing.
     pub fn read_ahead(&self, wanted: &WantedValue) -> bool {
         let key = wanted.key();
         let bytes = wanted.memory_bytes();

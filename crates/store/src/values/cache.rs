@@ -1,7 +1,7 @@
 //! An LRU cache of values, which also tracks pending reads and lost values.
 //!
-//! Invariant: cached values take at most the configured bytes, except for those that are pinned or that no response has
-//! collected yet. At most [`MAX_LOST`] lost values are remembered.
+//! Invariant: cached values take at most the configured bytes, except for those that are pinned or
+//! that no response has collected yet. At most [`MAX_LOST`] lost values are remembered.
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
@@ -16,21 +16,24 @@ use super::ahead::Unclaimed;
 use super::progress::ReadState;
 use super::wanted::ValueKey;
 
-/// The time for which a value stays cached after its object was last seen. It limits how long a replica serves an erased
-/// value.
+/// The time for which a value stays cached after its object was last seen. It limits how long a
+/// replica serves an erased value.
 pub const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
 
-/// The time after which a pinned value's object is looked up again, so that the value does not expire.
+/// The time after which a pinned value's object is looked up again, so that the value does not
+/// expire.
 const REVALIDATE_AFTER: Duration = Duration::from_secs(15);
 
-/// The age after which a pinned value is left to expire. It is twice the default of `max.poll.interval.ms`.
+/// The age after which a pinned value is left to expire. It is twice the default of
+/// `max.poll.interval.ms`.
 const MAX_PINNED_AGE: Duration = Duration::from_mins(10);
 
 /// The maximum number of lost values that are remembered.
 const MAX_LOST: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
 
-/// A value that arrives between two Fetch requests is not evicted for this long. Otherwise a value that takes longer to
-/// read than a response waits could be read again and again without ever being delivered.
+/// A value that arrives between two Fetch requests is not evicted for this long. Otherwise a value
+/// that takes longer to read than a response waits could be read again and again without ever being
+/// delivered.
 const COLLECTION_TIME: Duration = Duration::from_secs(10);
 
 /// Whether an eviction may take a pinned value.
@@ -107,7 +110,8 @@ impl Cache {
         self.bytes
     }
 
-    /// Looks up a value and marks it as used. Removes the value, or the record of its loss, if that has expired.
+    /// Looks up a value and marks it as used. Removes the value, or the record of its loss, if that
+    /// has expired.
     pub(super) fn find(&mut self, key: &ValueKey, now: Instant) -> Option<Arc<ReadState>> {
         if let Some(value) = self.cached.get(key) {
             if !value.is_expired(now) {
@@ -139,13 +143,15 @@ impl Cache {
         Some(Arc::clone(&lost.read))
     }
 
-    /// Adds a pending read of a value that is not cached. It replaces the record of an earlier loss.
+    /// Adds a pending read of a value that is not cached. It replaces the record of an earlier
+    /// loss.
     pub(super) fn insert_pending(&mut self, key: ValueKey, read: Arc<ReadState>) {
         self.forget_lost(&key);
         self.pending.insert(key, read);
     }
 
-    /// Caches a value that has arrived. Returns the evicted entries, which the caller drops outside the lock.
+    /// Caches a value that has arrived. Returns the evicted entries, which the caller drops outside
+    /// the lock.
     #[must_use]
     pub(super) fn insert_value(
         &mut self,
@@ -168,7 +174,8 @@ impl Cache {
         self.trim()
     }
 
-    /// Evicts values until the cache is within its size. The caller drops the result outside the lock.
+    /// Evicts values until the cache is within its size. The caller drops the result outside the
+    /// lock.
     #[must_use]
     pub(super) fn trim(&mut self) -> Vec<Arc<ReadState>> {
         let mut evicted = Vec::new();
@@ -207,7 +214,8 @@ impl Cache {
         self.pending.remove(key)
     }
 
-    /// Evicts the least recently used value that a consumer has asked for. The caller drops the result outside the lock.
+    /// Evicts the least recently used value that a consumer has asked for. The caller drops the
+    /// result outside the lock.
     #[must_use]
     pub(super) fn evict_oldest(&mut self, pinned: Pinned) -> Option<Arc<ReadState>> {
         let mut oldest_first = self.cached.iter().rev();
@@ -226,7 +234,8 @@ impl Cache {
         self.pending.remove(&key).or_else(|| self.evict(&key))
     }
 
-    /// Evicts the values that have reached [`MAX_CACHE_AGE`]. The caller drops the result outside the lock.
+    /// Evicts the values that have reached [`MAX_CACHE_AGE`]. The caller drops the result outside
+    /// the lock.
     #[must_use]
     pub(super) fn evict_expired(&mut self, now: Instant) -> Vec<Arc<ReadState>> {
         let expired = self.cached_keys(|value| value.is_expired(now));

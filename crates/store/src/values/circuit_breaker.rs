@@ -1,11 +1,11 @@
-//! A circuit breaker for errors that affect more than one object: a missing bucket, invalid credentials, or no
-//! permission below a prefix.
+//! A circuit breaker for errors that affect more than one object: a missing bucket, invalid
+//! credentials, or no permission below a prefix.
 //!
-//! There is one circuit for the store and one for each topic prefix. While a circuit is open, one read at a time probes
-//! the store, and all others wait for its result.
+//! There is one circuit for the store and one for each topic prefix. While a circuit is open, one
+//! read at a time probes the store, and all others wait for its result.
 //!
-//! Invariants: a single denied object blocks only its own readers, and an open circuit is probed within
-//! [`MAX_BACKOFF`] and closes by itself once the store works.
+//! Invariants: a single denied object blocks only its own readers, and an open circuit is probed
+//! within [`MAX_BACKOFF`] and closes by itself once the store works.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::system;
 
 /// The maximum delay after the first failure, which doubles after each further one.
 pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// The upper bound for any delay, and so for the time it takes to notice that the store has recovered.
+/// The upper bound for any delay, and so for the time it takes to notice that the store has
+/// recovered.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(15);
 /// A prefix's circuit opens after this many different objects have been denied in a row.
 const MAX_DENIED: usize = 3;
@@ -87,12 +88,13 @@ pub(super) struct CircuitBreaker {
 const STORE: &str = "";
 
 impl CircuitBreaker {
-    /// Returns the failure that blocks a read, or `None` if the read may be made `now`. In that case the caller must
-    /// [record](CircuitBreaker::record) its result.
+    /// Returns the failure that blocks a read, or `None` if the read may be made `now`. In that
+    /// case the caller must [record](CircuitBreaker::record) its result.
     pub(super) fn check(&self, key: &ObjectKey, now: Instant) -> Option<Failure> {
         let mut circuits = self.circuits.lock();
         let scopes = [STORE, prefix(key)];
-        // Check both scopes before taking either probe slot: a slot is released only by a request that is made.
+        // Check both scopes before taking either probe slot: a slot is released only by a request
+        // that is made.
         let mut open = scopes
             .iter()
             .filter_map(|scope| circuits.get(*scope)?.open.as_ref());
@@ -193,7 +195,8 @@ impl Circuit {
         }
     }
 
-    /// Opens the circuit, or doubles its delay after a failed probe. Reads that began before it opened change nothing.
+    /// Opens the circuit, or doubles its delay after a failed probe. Reads that began before it
+    /// opened change nothing.
     fn trip(&mut self, failure: &Failure, now: Instant) {
         if self.open.as_ref().is_some_and(|open| !open.is_probing) {
             return;

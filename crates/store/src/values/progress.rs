@@ -43,7 +43,8 @@ pub struct PendingValue {
     found_at: Option<Instant>,
 }
 
-/// The loss or erasure of a read's object. Tickets from before and after an erasure share the read, but not its outcome.
+/// The loss or erasure of a read's object. Tickets from before and after an erasure share the read,
+/// but not its outcome.
 #[derive(Debug, Default)]
 struct KnownLoss {
     /// The first ticket timestamp that is not erased; 0 if no erasure is known.
@@ -58,7 +59,8 @@ impl KnownLoss {
     }
 }
 
-/// Tells whether a read has found its value lost, however long ago. Unlike a [`PendingValue`], it holds no value in memory.
+/// Tells whether a read has found its value lost, however long ago. Unlike a [`PendingValue`], it
+/// holds no value in memory.
 #[derive(Debug, Clone)]
 pub struct LossWatch {
     ticket_ms: u64,
@@ -66,8 +68,8 @@ pub struct LossWatch {
 }
 
 impl LossWatch {
-    /// Returns the finished read, if the value is lost or erased. A watch on the result never reports a loss, so that a finding
-    /// cannot be passed on indefinitely.
+    /// Returns the finished read, if the value is lost or erased. A watch on the result never
+    /// reports a loss, so that a finding cannot be passed on indefinitely.
     pub fn found(&self) -> Option<PendingValue> {
         let (failure, found_at) = if self.loss.has_erased(self.ticket_ms) {
             (Failure::erased(), None)
@@ -86,7 +88,8 @@ impl LossWatch {
     }
 }
 
-/// Keeps a value cached for a consumer's next request, unless other reads cannot proceed without its memory.
+/// Keeps a value cached for a consumer's next request, unless other reads cannot proceed without
+/// its memory.
 #[derive(Debug)]
 pub struct ValuePin {
     _counted: Arc<()>,
@@ -118,7 +121,8 @@ impl PendingValue {
         }
     }
 
-    /// Returns the time at which the value was found missing or corrupt. An erasure has none, because it is final.
+    /// Returns the time at which the value was found missing or corrupt. An erasure has none,
+    /// because it is final.
     pub fn lost_at(&self) -> Option<Instant> {
         let (_, given_up_at) = self.loss.failure.get().cloned().unzip();
         if self.loss.has_erased(self.ticket_ms) {
@@ -170,8 +174,8 @@ pub(super) struct ReadState {
     requested_at: Mutex<Instant>,
     /// A response has taken the value.
     pub(super) is_collected: Arc<AtomicBool>,
-    /// The timestamp of the newest ticket that waits for the value. A value can be uploaded again after it was lost, so
-    /// only this ticket's grace period counts.
+    /// The timestamp of the newest ticket that waits for the value. A value can be uploaded again
+    /// after it was lost, so only this ticket's grace period counts.
     newest_ticket_ms: AtomicU64,
     /// The strong count is one more than the number of pins.
     pub(super) pins: Arc<()>,
@@ -190,7 +194,8 @@ impl ReadState {
         }
     }
 
-    /// Adds a ticket to those that wait. Returns `false` if the value was declared lost for older tickets only.
+    /// Adds a ticket to those that wait. Returns `false` if the value was declared lost for older
+    /// tickets only.
     pub(super) fn admits(&self, ticket: &Ticket) -> bool {
         let at_ms = ticket.at_ms.unwrap_or(0);
         let is_newer = at_ms > self.newest_ticket_ms.fetch_max(at_ms, Ordering::Relaxed);
@@ -230,8 +235,8 @@ impl ReadState {
             .has_erased(self.newest_ticket_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns whether the grace period is over. It runs from the newest ticket's timestamp or, if that is absent or in
-    /// the future, from `missed_at`.
+    /// Returns whether the grace period is over. It runs from the newest ticket's timestamp or, if
+    /// that is absent or in the future, from `missed_at`.
     pub(super) fn is_past_grace(&self, grace: Duration, missed_at: Instant) -> bool {
         let age = NonZeroU64::new(self.newest_ticket_ms.load(Ordering::Relaxed))
             .and_then(|at_ms| UNIX_EPOCH.checked_add(Duration::from_millis(at_ms.get())))

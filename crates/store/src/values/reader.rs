@@ -1,4 +1,5 @@
-//! Runs the read of one value: reserves its memory, retries with backoff, and decides when the value is lost.
+//! Runs the read of one value: reserves its memory, retries with backoff, and decides when the
+//! value is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -41,7 +42,8 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a read waits for memory before it evicts pinned values.
 const WAIT_FOR_PINS: Duration = Duration::from_secs(2);
 
-/// The state that the reads of one store share. A failing store does not hold up the reads of the other.
+/// The state that the reads of one store share. A failing store does not hold up the reads of the
+/// other.
 struct Source {
     topics: Arc<TicketTopics>,
     requests: Semaphore,
@@ -105,7 +107,8 @@ impl Reader {
         memory.try_acquire_many_owned(self.units(bytes)).ok()
     }
 
-    /// Reserves memory without waiting. If necessary, it evicts unused values, and then those that were read ahead.
+    /// Reserves memory without waiting. If necessary, it evicts unused values, and then those that
+    /// were read ahead.
     pub(super) fn try_reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         loop {
             if let Some(memory) = self.reserve_free(bytes) {
@@ -126,7 +129,8 @@ impl Reader {
         })
     }
 
-    /// Changes the cache and returns what was evicted, so that the caller drops it outside the lock.
+    /// Changes the cache and returns what was evicted, so that the caller drops it outside the
+    /// lock.
     pub(super) fn update_cache<T>(&self, change: impl FnOnce(&mut Cache) -> T) -> T {
         let mut cache = self.lock();
         let evicted = change(&mut cache);
@@ -155,7 +159,8 @@ impl Reader {
             .0
     }
 
-    /// Joins the queue for memory. While it waits, it evicts unused values, and eventually pinned ones.
+    /// Joins the queue for memory. While it waits, it evicts unused values, and eventually pinned
+    /// ones.
     async fn wait_for_memory(&self, bytes: u64, started: Instant) -> Option<OwnedSemaphorePermit> {
         if let Some(memory) = self.try_reserve(bytes) {
             return Some(memory);
@@ -224,7 +229,8 @@ impl Reader {
                     self.publish(wanted, &key, read, value, reservation);
                     return;
                 }
-                // The object's memory is reserved anew, because a read that waited for more while holding some could deadlock.
+                // The object's memory is reserved anew, because a read that waited for more while
+                // holding some could deadlock.
                 Ok(ReadAttempt::Resized) => continue,
                 Err(failure) => failure,
             };
@@ -294,8 +300,8 @@ impl Reader {
         read.give_up(failure);
     }
 
-    /// Ends a read if all of its tickets are erased. Tickets join a read under the cache's lock, so a later one cannot
-    /// receive this outcome.
+    /// Ends a read if all of its tickets are erased. Tickets join a read under the cache's lock, so
+    /// a later one cannot receive this outcome.
     fn end_if_erased(&self, wanted: &WantedValue, key: &ValueKey, read: &Arc<ReadState>) -> bool {
         let mut cache = self.lock();
         let is_erased = read.is_erased();
@@ -338,8 +344,9 @@ impl Reader {
         value.map(ReadAttempt::Intact)
     }
 
-    /// Makes one attempt to read a value that no consumer needs yet. A failure is not counted, so it causes no alert. An
-    /// object of an unexpected size is left to a needed read, which can wait for its memory.
+    /// Makes one attempt to read a value that no consumer needs yet. A failure is not counted, so
+    /// it causes no alert. An object of an unexpected size is left to a needed read, which can wait
+    /// for its memory.
     pub(super) async fn fetch_once(&self, wanted: &WantedValue) -> Option<Bytes> {
         let source = self.sources.get(wanted.store).ok()?;
         let _permit = source.requests.try_acquire().ok()?;
@@ -424,7 +431,8 @@ fn within_grace(mut failure: Failure, grace: Duration) -> Failure {
 }
 
 impl Source {
-    /// Checks whether an object that appears to be lost was erased, or is being looked for in the wrong store.
+    /// Checks whether an object that appears to be lost was erased, or is being looked for in the
+    /// wrong store.
     async fn explain(&self, failure: Failure, wanted: &WantedValue, read: &ReadState) -> Failure {
         match failure.class {
             FailureClass::Transient | FailureClass::Config | FailureClass::Erased => {

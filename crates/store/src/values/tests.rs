@@ -138,8 +138,8 @@ async fn an_erasure_covers_earlier_tickets_but_not_a_later_loss() {
     let store = &fixture.store;
     let key = &old.place;
     assert!(store.copy(key, &key.in_trash()).await.unwrap());
-    // The signature does not cover a ticket's timestamp, so it can be forged. A far-future timestamp must not make the
-    // erasure apply to all future tickets.
+    // The signature does not cover a ticket's timestamp, so it can be forged. A far-future
+    // timestamp must not make the erasure apply to all future tickets.
     let outcome = store.erase(key, Some(u64::MAX)).await.unwrap();
     assert!(outcome.had_object && outcome.had_trash_copy && !outcome.is_written_again);
     assert_eq!(store.locate(key).await.unwrap(), None);
@@ -255,7 +255,8 @@ async fn an_object_that_is_larger_than_its_ticket_says_is_read_only_with_memory_
     let object = compress(Codec::Zstd, &value).into();
     let mut wanted = fixture.stored_as(&value, ObjectForm::Zstd, &object).await;
     Arc::make_mut(&mut wanted.ticket).object_bytes = Some(1);
-    // The rest of the pool holds the value and the object that the ticket declares, but not the real object.
+    // The rest of the pool holds the value and the object that the ticket declares, but not the
+    // real object.
     let others = fixture.values.try_reserve(11 * MIB as u64 / 4).unwrap();
     let mut pending = fixture.values.begin(&wanted, false).unwrap();
     // A read that waits takes all memory that is free.

@@ -15,14 +15,17 @@ pub struct WantedValue {
     pub store: StoreKind,
     /// The key of the value's object.
     pub place: ObjectKey,
-    /// How long a missing object may still appear, counted from when it was written or first found missing.
+    /// How long a missing object may still appear, counted from when it was written or first found
+    /// missing.
     pub grace: Duration,
-    /// How long a lost value is remembered as lost. After that it is read again, in case it has been restored.
+    /// How long a lost value is remembered as lost. After that it is read again, in case it has
+    /// been restored.
     pub lost_for: Duration,
     /// The counters of the value's topic.
     pub counts: Arc<ClaimCounts>,
-    /// Set if the ticket's signature could not be verified. The value is then never read. If the object exists, the
-    /// ticket is taken for a real one whose key is missing and stays pending; otherwise it is reported as lost.
+    /// Set if the ticket's signature could not be verified. The value is then never read. If the
+    /// object exists, the ticket is taken for a real one whose key is missing and stays pending;
+    /// otherwise it is reported as lost.
     pub unverified: Option<TicketVerifyError>,
 }
 
@@ -54,7 +57,8 @@ impl WantedValue {
         self.unverified.map_or(self.ticket.size, |_| 0)
     }
 
-    /// Returns the memory for the value and, if that is stored compressed, for an object of the expected size.
+    /// Returns the memory for the value and, if that is stored compressed, for an object of the
+    /// expected size.
     pub(super) fn memory_bytes(&self) -> u64 {
         self.memory_bytes_with(self.ticket.object_bytes.unwrap_or(0))
     }

@@ -12,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::claim_store::{offloaded, quick, runtime, store_on};
 
-/// Returns an object of exactly `bytes` with the same content, by appending a skippable frame (RFC 8878, section 3.1.2).
+/// Returns an object of exactly `bytes` with the same content, by appending a skippable frame (RFC
+/// 8878, section 3.1.2).
 fn padded(object: &[u8], bytes: usize) -> Vec<u8> {
     let padding = vec![0; bytes - object.len() - 8];
     let header = [0x184d_2a50, padding.len() as u32].map(u32::to_le_bytes);

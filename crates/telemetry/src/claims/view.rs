@@ -41,7 +41,8 @@ pub struct ClaimTopicView {
     pub offloaded_records: u64,
     /// Bytes of offloaded values, which were kept out of the Kafka log.
     pub offloaded_bytes: u64,
-    /// Wire bytes written to the Kafka log, including tickets; `None` if the topic has no label of its own.
+    /// Wire bytes written to the Kafka log, including tickets; `None` if the topic has no label of
+    /// its own.
     pub log_bytes: Option<u64>,
     /// Records delivered with their original value.
     pub redeemed_records: u64,
@@ -118,8 +119,8 @@ impl ClaimTopicView {
 }
 
 impl ClaimMetrics {
-    /// Takes a snapshot of the topics, store operations and holds. `log_bytes` returns a topic's bytes that were
-    /// forwarded to the broker.
+    /// Takes a snapshot of the topics, store operations and holds. `log_bytes` returns a topic's
+    /// bytes that were forwarded to the broker.
     pub fn view(&self, log_bytes: impl Fn(&str) -> Option<u64>) -> ClaimsView {
         let mut topics: Vec<ClaimTopicView> = self
             .topics

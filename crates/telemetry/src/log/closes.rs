@@ -1,7 +1,8 @@
-//! Logs connections that were closed for a notable reason, and summarises repeats. Anyone who can reach the port can be
-//! rejected a thousand times a second, which must not fill the disk.
+//! Logs connections that were closed for a notable reason, and summarises repeats. Anyone who can
+//! reach the port can be rejected a thousand times a second, which must not fill the disk.
 //!
-//! Invariant: those of [`RepeatCounter`] apply, and strings from a peer are truncated to [`MAX_KEY_CHARS`] characters.
+//! Invariant: those of [`RepeatCounter`] apply, and strings from a peer are truncated to
+//! [`MAX_KEY_CHARS`] characters.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,8 +11,8 @@ use tracing::warn;
 
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 
-/// The log of closed connections. The first for each client, reason and detail is logged immediately, and repeats are
-/// counted per minute.
+/// The log of closed connections. The first for each client, reason and detail is logged
+/// immediately, and repeats are counted per minute.
 #[derive(Debug, Default)]
 pub struct CloseLog(RepeatCounter<Key, Option<SocketAddr>>);
 
@@ -24,8 +25,8 @@ struct Key {
 }
 
 impl CloseLog {
-    /// Calls `write` unless this close is a repeat, in which case it is only counted. `detail` distinguishes causes
-    /// within one reason.
+    /// Calls `write` unless this close is a repeat, in which case it is only counted. `detail`
+    /// distinguishes causes within one reason.
     pub fn log_close(
         &self,
         client: SocketAddr,

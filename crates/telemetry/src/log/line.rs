@@ -1,8 +1,9 @@
-//! Formats one event as one line: `time=… level=… message=… key=value …`, or the equivalent JSON object. The fields of
-//! enclosing spans follow, unprefixed in text and nested under the span's name in JSON.
+//! Formats one event as one line: `time=… level=… message=… key=value …`, or the equivalent JSON
+//! object. The fields of enclosing spans follow, unprefixed in text and nested under the span's
+//! name in JSON.
 //!
-//! Invariant: characters that end a line, move a terminal's cursor or change the text direction are always escaped, and
-//! no value is longer than [`MAX_VALUE_BYTES`].
+//! Invariant: characters that end a line, move a terminal's cursor or change the text direction are
+//! always escaped, and no value is longer than [`MAX_VALUE_BYTES`].
 
 use std::error::Error;
 use std::fmt::{self, Debug, Write};
@@ -194,8 +195,8 @@ impl fmt::Display for Escaped<'_> {
     }
 }
 
-/// Returns whether `c` is a control character, a line or paragraph separator, a Bidi_Control mark or a zero-width
-/// character.
+/// Returns whether `c` is a control character, a line or paragraph separator, a Bidi_Control mark
+/// or a zero-width character.
 fn needs_escape(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')

@@ -10,12 +10,14 @@ use tracing::{info, warn};
 use super::FailureFields;
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 
-/// The default of librdkafka's `receive.message.max.bytes`, the lowest such limit among common clients.
+/// The default of librdkafka's `receive.message.max.bytes`, the lowest such limit among common
+/// clients.
 const DEFAULT_RECEIVE_BYTES: u64 = 100_000_000;
 /// An allowance for the key, the headers and the rest of the response.
 const RESPONSE_OVERHEAD_BYTES: u64 = 64 * 1024;
 
-/// The log of offloads. The first for each topic and client is logged immediately, and repeats are counted per minute.
+/// The log of offloads. The first for each topic and client is logged immediately, and repeats are
+/// counted per minute.
 #[derive(Debug, Default)]
 pub struct OffloadLog {
     done: RepeatCounter<Key, Amount>,
@@ -84,8 +86,8 @@ impl OffloadLog {
         }
     }
 
-    /// Warns once that values go to the reference store only because sizegate is not allowed to read this
-    /// topic's retention.
+    /// Warns once that values go to the reference store only because sizegate is not allowed to
+    /// read this topic's retention.
     pub fn log_denied_settings(&self, topic: &str) {
         let was_logged = self.has_logged_denial.swap(true, Ordering::Relaxed);
         if !was_logged {

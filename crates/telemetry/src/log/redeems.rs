@@ -1,4 +1,5 @@
-//! Logs tickets that cannot be redeemed: fallback writes, held partitions and tickets passed to consumers.
+//! Logs tickets that cannot be redeemed: fallback writes, held partitions and tickets passed to
+//! consumers.
 //!
 //! Invariant: those of [`RepeatCounter`] apply.
 
@@ -8,8 +9,8 @@ use tracing::{error, info, warn};
 use super::FailureFields;
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 
-/// The log of unredeemable tickets. The first for each topic and error code is logged immediately, and repeats are
-/// counted per minute.
+/// The log of unredeemable tickets. The first for each topic and error code is logged immediately,
+/// and repeats are counted per minute.
 #[derive(Debug, Default)]
 pub struct RedeemLog {
     lost: RepeatCounter<Key, ()>,
@@ -73,7 +74,8 @@ impl RedeemLog {
         }
     }
 
-    /// Logs a record whose value was erased, and that consumers skip although it is not in the fallback topic.
+    /// Logs a record whose value was erased, and that consumers skip although it is not in the
+    /// fallback topic.
     pub fn log_erased_unrecorded(
         &self,
         (topic, partition, offset): Position<'_>,
@@ -133,7 +135,8 @@ impl RedeemLog {
         }
     }
 
-    /// Logs a batch that a share consumer receives as it is stored, because it is too large to be opened.
+    /// Logs a batch that a share consumer receives as it is stored, because it is too large to be
+    /// opened.
     pub fn log_unopened(&self, (topic, partition, offset): Position<'_>) {
         let class = "config";
         let code = "BatchTooLarge";

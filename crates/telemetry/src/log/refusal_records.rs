@@ -1,9 +1,9 @@
-//! Builds the JSON records for `refusals.topic`. Each refusal is one record with the fields of its log line; bursts are
-//! summarised as counts.
+//! Builds the JSON records for `refusals.topic`. Each refusal is one record with the fields of its
+//! log line; bursts are summarised as counts.
 //!
-//! Invariant: those of [`RepeatCounter`] apply, and at most [`MAX_BURST`] refusals per topic, rule, gate and client get their
-//! own record between two summaries. No record content is included, except for a key in the form that
-//! `refusals.record_key` allows.
+//! Invariant: those of [`RepeatCounter`] apply, and at most [`MAX_BURST`] refusals per topic, rule,
+//! gate and client get their own record between two summaries. No record content is included,
+//! except for a key in the form that `refusals.record_key` allows.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -16,13 +16,15 @@ use tracing::warn;
 use super::repeats::{MAX_KEY_CHARS, RepeatCounter, Summary};
 use crate::refusal_entry::{BrokerRefusal, RefusalRecord};
 
-/// The maximum number of individual records per key between two summaries: one per second on average.
+/// The maximum number of individual records per key between two summaries: one per second on
+/// average.
 const MAX_BURST: u64 = 60;
 
 /// One record for the refusals topic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RefusalJson {
-    /// The record's key: the topic that the refusal is about. `None` for a summary that spans many topics.
+    /// The record's key: the topic that the refusal is about. `None` for a summary that spans many
+    /// topics.
     pub topic: Option<Arc<str>>,
     /// The record's value: a JSON object.
     pub json: Value,
@@ -67,7 +69,8 @@ impl RefusalRecords {
         }
     }
 
-    /// Returns the record for a refusal by sizegate, or `None` if the refusal is only counted for the next summary.
+    /// Returns the record for a refusal by sizegate, or `None` if the refusal is only counted for
+    /// the next summary.
     pub fn refusal(&self, refusal: &RefusalRecord) -> Option<RefusalJson> {
         let is_reported = self.seen.is_first(Key::of(refusal), |last| {
             last.add(refusal.size_bytes, Some(refusal.limit_bytes), &refusal.id);
@@ -319,7 +322,8 @@ mod tests {
                 &json!("summary")
             )
         );
-        // Further refusals are only counted in the summary. Individual records resume after a minute without refusals.
+        // Further refusals are only counted in the summary. Individual records resume after a
+        // minute without refusals.
         assert_eq!((0..100).filter(|n| is_reported(*n)).count(), 0);
         assert_eq!(records.summary()[0].json["count"], 100);
         assert!(records.summary().is_empty());

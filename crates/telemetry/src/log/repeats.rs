@@ -1,8 +1,8 @@
-//! Rate-limits repeated events: the first occurrence of a key is reported immediately, and the rest as one count per
-//! minute.
+//! Rate-limits repeated events: the first occurrence of a key is reported immediately, and the rest
+//! as one count per minute.
 //!
-//! Invariant: at most [`MAX_KEYS`] keys are kept between two summaries, and every event is either reported immediately or
-//! counted in the next summary.
+//! Invariant: at most [`MAX_KEYS`] keys are kept between two summaries, and every event is either
+//! reported immediately or counted in the next summary.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -64,7 +64,8 @@ impl<K, R> Default for RepeatCounter<K, R> {
 }
 
 impl<K, R> RepeatCounter<K, R> {
-    /// Creates a counter that reports `burst` events per key individually before it starts counting.
+    /// Creates a counter that reports `burst` events per key individually before it starts
+    /// counting.
     pub(super) fn with_burst(burst: u64) -> Self {
         Self {
             burst,
@@ -77,8 +78,9 @@ impl<K, R> RepeatCounter<K, R> {
 }
 
 impl<K: Eq + Hash + Clone, R: Default> RepeatCounter<K, R> {
-    /// Returns true if the event should be reported now, because it is among the first of its key since a quiet minute.
-    /// Otherwise counts it and, if its key is tracked, calls `on_repeat` to update the details.
+    /// Returns true if the event should be reported now, because it is among the first of its key
+    /// since a quiet minute. Otherwise counts it and, if its key is tracked, calls `on_repeat` to
+    /// update the details.
     pub(super) fn is_first(&self, key: K, on_repeat: impl FnOnce(&mut R)) -> bool {
         let mut table = self.table.lock();
         if let Some(counts) = table.by_key.get_mut(&key) {
@@ -98,15 +100,16 @@ impl<K: Eq + Hash + Clone, R: Default> RepeatCounter<K, R> {
         true
     }
 
-    /// Reports the next events of every key as if they were its first. The repeats so far stay in the next summary.
+    /// Reports the next events of every key as if they were its first. The repeats so far stay in
+    /// the next summary.
     pub(super) fn restart(&self) {
         for counts in self.table.lock().by_key.values_mut() {
             counts.reported = 0;
         }
     }
 
-    /// Takes the repeats counted since the last call. Keys without repeats are dropped, so their next event is reported
-    /// immediately.
+    /// Takes the repeats counted since the last call. Keys without repeats are dropped, so their
+    /// next event is reported immediately.
     pub(super) fn summary(&self) -> Summary<K, R> {
         let mut table = self.table.lock();
         let mut repeats = Vec::new();

@@ -1,6 +1,8 @@
-//! Formats an event for a person: the time, level and message, and then the fields on indented lines.
+//! Formats an event for a person: the time, level and message, and then the fields on indented
+//! lines.
 //!
-//! Invariant: values are escaped and truncated as in the other formats, and only an event starts in the first column.
+//! Invariant: values are escaped and truncated as in the other formats, and only an event starts in
+//! the first column.
 
 use std::fmt::{self, Debug};
 use std::time::SystemTime;

@@ -5,7 +5,8 @@ use sizegate_protocol::vocabulary::Codec;
 use crate::counters::{Counter, TimeHistogram};
 use crate::kafka_names::API_COUNT;
 
-/// The `proof` labels of `inspection_total`: how a batch's sizes were determined. The last covers any other value.
+/// The `proof` labels of `inspection_total`: how a batch's sizes were determined. The last covers
+/// any other value.
 pub(super) const PROOFS: [&str; 6] = ["header", "bound", "walk", "decode", "sampled", "other"];
 
 /// The counters by API and by codec.

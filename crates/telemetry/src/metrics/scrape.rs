@@ -1,7 +1,8 @@
-//! Writes the metrics by topic, API and codec at each scrape, together with the gauges read from [`LiveState`].
+//! Writes the metrics by topic, API and codec at each scrape, together with the gauges read from
+//! [`LiveState`].
 //!
-//! Invariant: a series appears only once it has counted something, except for the `forwarded` and `refused` batches
-//! and the dropped log lines.
+//! Invariant: a series appears only once it has counted something, except for the `forwarded` and
+//! `refused` batches and the dropped log lines.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -68,7 +69,8 @@ impl Scrape {
             });
         }
         let mut metrics = topic_counts(&topics);
-        // Records are counted after their sizes and read before them. `suggest` compares the two counts.
+        // Records are counted after their sizes and read before them. `suggest` compares the two
+        // counts.
         metrics.extend(topic_codecs(&topics));
         metrics.extend(topic_sizes(&topics, histograms));
         metrics.extend(observed(&topics, histograms));
@@ -99,7 +101,8 @@ fn topic_counts(topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
     let mut diverted = MetricFamily::counters(specs::DIVERTED_RECORDS);
     for topic in topics {
         let name = topic.label();
-        // Export these from zero, so that the first refusal is an increase rather than a new series.
+        // Export these from zero, so that the first refusal is an increase rather than a new
+        // series.
         batches.counter(&[name, "forwarded"], topic.forwarded.get());
         batches.counter(&[name, "refused"], topic.refused.get());
         batches.counter_if_used(&[name, "observed"], topic.observed.get());

@@ -1,4 +1,5 @@
-//! Checks sizegate against the test vectors in `docs/reference/ticket-format.md`, which were computed independently.
+//! Checks sizegate against the test vectors in `docs/reference/ticket-format.md`, which were
+//! computed independently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -8,7 +8,8 @@ use super::{Checks, ClaimContext, Diagnosis};
 use crate::cli::claim::audit::Audit;
 use crate::cli::claim::samples::Sample;
 
-/// Lists the keys with their fingerprints, so that two deployments can be compared without showing a secret.
+/// Lists the keys with their fingerprints, so that two deployments can be compared without showing
+/// a secret.
 pub(super) fn list(context: &ClaimContext<'_>, checks: &mut Checks) {
     let keys: Vec<&SigningKey> = context.keys.iter().collect();
     let shown: Vec<String> = keys

@@ -172,8 +172,8 @@ async fn rewrite(store: &Store, object_key: &ObjectKey, object: &Bytes, checks: 
     }
 }
 
-/// Checks that a missing object is reported as missing. Without permission to list, S3 answers 403, so a lost object
-/// would look like a missing permission.
+/// Checks that a missing object is reported as missing. Without permission to list, S3 answers 403,
+/// so a lost object would look like a missing permission.
 async fn missing(store: &Store, absent_key: &ObjectKey, checks: &mut Checks) {
     match store.get(absent_key, 1).await {
         Err(failure) if failure.class == FailureClass::Missing => {

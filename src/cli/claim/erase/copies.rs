@@ -58,7 +58,8 @@ pub(super) struct OtherRecord {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
-    /// The address in its ticket; `None` if the value is stored in Kafka or the ticket is wrapped in another value.
+    /// The address in its ticket; `None` if the value is stored in Kafka or the ticket is wrapped
+    /// in another value.
     pub uri: Option<String>,
     /// Its ticket, if that is valid and the record is in this cluster.
     #[serde(skip)]
@@ -70,12 +71,14 @@ pub(super) struct OtherRecord {
 pub(super) struct Copies {
     /// The other records that reference the object.
     pub sharing: Listed<OtherRecord>,
-    /// The number of records in the ticket's own topic that reference the object, including the named one. The records of other
-    /// topics are copies of these.
+    /// The number of records in the ticket's own topic that reference the object, including the
+    /// named one. The records of other topics are copies of these.
     pub originals: u64,
-    /// Whether the ticket's own topic is in this cluster and was not read completely, so that `originals` may be too low.
+    /// Whether the ticket's own topic is in this cluster and was not read completely, so that
+    /// `originals` may be too low.
     pub is_origin_unread: bool,
-    /// The records that have the same value in another object or in Kafka, unless that object is erased.
+    /// The records that have the same value in another object or in Kafka, unless that object is
+    /// erased.
     pub same_value: Listed<OtherRecord>,
     /// The addresses of the family's other objects that are named after the same digest.
     pub same_digest: Listed<String>,
@@ -95,8 +98,8 @@ impl Copies {
         self.same_value.count > 0 || self.same_digest.count > 0
     }
 
-    /// Returns whether an earlier erasure covers each listed record that shares the object, as after a restore has brought it
-    /// back.
+    /// Returns whether an earlier erasure covers each listed record that shares the object, as
+    /// after a restore has brought it back.
     pub(super) async fn are_all_erased(&self, context: &ClaimContext<'_>) -> Result<bool, Failure> {
         for verified in self.sharing.first.iter().flat_map(|it| &it.verified) {
             if !context.is_erased(verified).await? {
@@ -167,7 +170,8 @@ struct Search<'a> {
     context: &'a ClaimContext<'a>,
     /// Finds the start of every key of the object's cluster.
     root: Finder<'static>,
-    /// The cluster ids and topics whose objects may have the value. Each topic of a family has objects of its own.
+    /// The cluster ids and topics whose objects may have the value. Each topic of a family has
+    /// objects of its own.
     origins: BTreeSet<(String, String)>,
     found: Copies,
 }
@@ -309,7 +313,8 @@ impl Search<'_> {
         });
     }
 
-    /// Removes the records whose own object is erased, because their tickets keep only the value's digest.
+    /// Removes the records whose own object is erased, because their tickets keep only the value's
+    /// digest.
     async fn omit_erased_records(&mut self) {
         let list = &mut self.found.same_value;
         for record in std::mem::take(&mut list.first) {

@@ -15,7 +15,8 @@ use crate::cli::claim::{ClaimContext, CommandOutput, exit_code};
 
 /// The maximum number of entries of each list in the text output.
 const MAX_SHOWN: usize = 20;
-/// The time after which no replica serves an erased value. The margin is for a response that is being built.
+/// The time after which no replica serves an erased value. The margin is for a response that is
+/// being built.
 const SERVED_FOR: Duration = MAX_CACHE_AGE.saturating_add(Duration::from_secs(5));
 
 /// The state of an object before the command changes it.
@@ -61,7 +62,8 @@ pub(super) struct ErasureReport<'a> {
     pub before: ObjectState,
     pub copies: Copies,
     pub tombstones: Tombstones,
-    /// Whether the erasure may also erase the value of another record in the same topic, and `--include-shared` is missing.
+    /// Whether the erasure may also erase the value of another record in the same topic, and
+    /// `--include-shared` is missing.
     pub lacks_consent: bool,
     /// Whether the store is likely to keep deleted objects as old versions.
     pub keeps_versions: bool,
@@ -205,7 +207,8 @@ impl ErasureReport<'_> {
         all
     }
 
-    /// Returns whether the object is named after its value. Its layout may differ from the one that is configured now.
+    /// Returns whether the object is named after its value. Its layout may differ from the one that
+    /// is configured now.
     fn has_digest_in_key(&self) -> bool {
         let VerifiedTicket { ticket, location } = self.verified;
         location.key.key().contains(&ticket.sha256.hex())

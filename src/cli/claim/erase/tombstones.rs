@@ -1,5 +1,5 @@
-//! Finds the erased records that are their key's latest in a compacted topic. Consumers skip such a record, so they keep the
-//! key's earlier value.
+//! Finds the erased records that are their key's latest in a compacted topic. Consumers skip such a
+//! record, so they keep the key's earlier value.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -12,7 +12,8 @@ use super::copies::Copies;
 use crate::cli::claim::read_error;
 use crate::cli::claim::tickets::{MAX_DECODED_BATCH_BYTES, Record};
 
-/// The records whose keys need a tombstone or a new value. The field names appear in the JSON output.
+/// The records whose keys need a tombstone or a new value. The field names appear in the JSON
+/// output.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Tombstones {
     pub needed: Vec<Record>,
@@ -151,7 +152,8 @@ impl LatestRecords {
         }
     }
 
-    /// Returns those of `offsets` that are their key's latest, or will be if their transaction commits.
+    /// Returns those of `offsets` that are their key's latest, or will be if their transaction
+    /// commits.
     fn among(&self, offsets: &BTreeSet<i64>) -> BTreeSet<i64> {
         let open = self.open.values().flatten();
         let open = open

@@ -1,8 +1,9 @@
 //! Executes the moves that `claim gc` has planned.
 //!
-//! Invariant: no move brings back an erased value. `claim erase` writes its marker before it deletes, and a move reads
-//! the marker after it copies. Either the erasure deletes the copy, or the move sees the marker and deletes it.
-//! [`Store::put_into_trash`] does that itself, and this module does it for restores.
+//! Invariant: no move brings back an erased value. `claim erase` writes its marker before it
+//! deletes, and a move reads the marker after it copies. Either the erasure deletes the copy, or
+//! the move sees the marker and deletes it. [`Store::put_into_trash`] does that itself, and this
+//! module does it for restores.
 
 use std::time::{Duration, SystemTime};
 
@@ -106,9 +107,9 @@ impl Executor<'_> {
 
     async fn restore(&self, store: &Store, planned: &PlannedStep) -> Result<StepOutcome, Failure> {
         let key = &planned.object_key;
-        // A copy in the trash has the time of its move, and only objects older than `renew_after` are moved. A copy that
-        // appeared soon after an erasure therefore holds the erased value, not one that was produced again. The other
-        // half of that time allows for clock skew.
+        // A copy in the trash has the time of its move, and only objects older than `renew_after`
+        // are moved. A copy that appeared soon after an erasure therefore holds the erased value,
+        // not one that was produced again. The other half of that time allows for clock skew.
         let min_age = self.context.claim.renew_after().checked_div(2);
         let written = min_age.and_then(|age| planned.listed.written.checked_sub(age));
         let written = written.unwrap_or(SystemTime::UNIX_EPOCH);
@@ -126,7 +127,8 @@ impl Executor<'_> {
         }
         let moved = store.restore(key).await;
         if !matches!(moved, Ok(MoveOutcome::Written)) && is_erased_by(store, key, written).await? {
-            // A producer may have reused the restored object, so the marker must cover its ticket too.
+            // A producer may have reused the restored object, so the marker must cover its ticket
+            // too.
             store.erase(key, None).await?;
             return Ok(StepOutcome::Erased);
         }

@@ -18,7 +18,8 @@ pub(super) struct Expiry {
     max_age: Option<MaxRecordAge>,
     /// The retention of the objects.
     kept: Duration,
-    /// The number of tickets that outlive their objects. If `max_age` is unknown, every ticket whose object expires counts.
+    /// The number of tickets that outlive their objects. If `max_age` is unknown, every ticket
+    /// whose object expires counts.
     tickets: u64,
     /// The earliest time at which one of their objects can expire.
     first: Option<SystemTime>,
@@ -43,7 +44,8 @@ impl Expiry {
         }
     }
 
-    /// Notes an intact value. `timestamp_ms` is the time from which the broker counts its record's age.
+    /// Notes an intact value. `timestamp_ms` is the time from which the broker counts its record's
+    /// age.
     pub(super) fn note(&mut self, verified: &VerifiedTicket, timestamp_ms: i64) {
         if verified.location.store != StoreKind::Age {
             return;

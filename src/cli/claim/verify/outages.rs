@@ -7,9 +7,11 @@ use sizegate_store::Failure;
 use sizegate_ticket::{FailureClass, StoreKind};
 use tokio::time::Instant;
 
-/// The number of consecutive transient failures after which a store may be given up. Each has already been retried.
+/// The number of consecutive transient failures after which a store may be given up. Each has
+/// already been retried.
 const MAX_CONSECUTIVE_FAILURES: u32 = 20;
-/// The time for which those failures must also have lasted. Concurrent checks reach that number within three seconds.
+/// The time for which those failures must also have lasted. Concurrent checks reach that number
+/// within three seconds.
 const MIN_DURATION: Duration = Duration::from_secs(30);
 
 /// The consecutive transient failures of one store.
@@ -48,7 +50,8 @@ impl Outages {
         self.0.get(&store).is_some_and(|outage| outage.is_given_up)
     }
 
-    /// Returns the result for a ticket of a store that is not asked any more, or `None` if it is still asked.
+    /// Returns the result for a ticket of a store that is not asked any more, or `None` if it is
+    /// still asked.
     pub(super) fn failure_of(&self, store: StoreKind) -> Option<Failure> {
         self.is_given_up(store).then(|| {
             let text = format!(

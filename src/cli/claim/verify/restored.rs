@@ -1,8 +1,8 @@
-//! Finds erased values whose objects exist again, as they do after a backup is restored. Consumers receive such a value, because
-//! the proxy reads an erasure marker only if the object is missing.
+//! Finds erased values whose objects exist again, as they do after a backup is restored. Consumers
+//! receive such a value, because the proxy reads an erasure marker only if the object is missing.
 //!
-//! Invariant: an object that a ticket from after its erasure uses is not reported, because erasing it would delete a live value.
-//! Release 0.2.0 could write an erased key again.
+//! Invariant: an object that a ticket from after its erasure uses is not reported, because erasing
+//! it would delete a live value. Release 0.2.0 could write an erased key again.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -29,12 +29,14 @@ pub(super) struct RestoredObject {
     pub records: Vec<(i32, i64)>,
 }
 
-/// The keys of the erasure markers in each folder that has been listed. Each cluster that issues tickets has a folder.
+/// The keys of the erasure markers in each folder that has been listed. Each cluster that issues
+/// tickets has a folder.
 #[derive(Debug, Default)]
 pub(super) struct Markers(Mutex<HashMap<(StoreKind, String), HashSet<String>>>);
 
 impl Markers {
-    /// Returns the time of an object's erasure. The marker is read only if its folder's listing contains it.
+    /// Returns the time of an object's erasure. The marker is read only if its folder's listing
+    /// contains it.
     pub(super) async fn erased_through(
         &self,
         context: &ClaimContext<'_>,
@@ -95,7 +97,8 @@ impl Restored {
         }
     }
 
-    /// Forgets the objects that a later ticket uses, in `topic` or in the topics for which they were written.
+    /// Forgets the objects that a later ticket uses, in `topic` or in the topics for which they
+    /// were written.
     pub(super) async fn forget_reused(
         &mut self,
         context: &ClaimContext<'_>,

@@ -1,8 +1,10 @@
-//! Sends a small record, an oversized record and another small record through the proxy, then reads the topic.
+//! Sends a small record, an oversized record and another small record through the proxy, then reads
+//! the topic.
 //!
-//! Arguments: `bootstrap= topic=`. The client prints one JSON line with the refusal message and the values that it read. With
-//! `values=FILE`, the client only reads, and writes each value and a newline to `FILE`. With `bytes=N`, the client sends one
-//! record of that size, and exits with the error if it is refused.
+//! Arguments: `bootstrap= topic=`. The client prints one JSON line with the refusal message and the
+//! values that it read. With `values=FILE`, the client only reads, and writes each value and a
+//! newline to `FILE`. With `bytes=N`, the client sends one record of that size, and exits with the
+//! error if it is refused.
 
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;

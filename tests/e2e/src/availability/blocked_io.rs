@@ -1,4 +1,5 @@
-//! Tests that sizegate still serves clients and can exit when nobody reads its log or when reading a file hangs.
+//! Tests that sizegate still serves clients and can exit when nobody reads its log or when reading
+//! a file hangs.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -28,8 +29,8 @@ fn logging_proxy(broker: &Broker) -> Builder {
         .yaml("limits: {record_bytes: 1KiB}\ntelemetry: {log: json, log_level: debug}")
 }
 
-/// Starts a proxy that writes its standard output and standard error to one pipe. Also returns the pipe's read end, from which
-/// nothing has been read.
+/// Starts a proxy that writes its standard output and standard error to one pipe. Also returns the
+/// pipe's read end, from which nothing has been read.
 fn start_with_unread_log(broker: &Broker) -> (Sizegate, File) {
     let pipe = new_dir("log").join("pipe");
     make_fifo(&pipe);
@@ -55,7 +56,8 @@ fn dropped_lines(sizegate: &Sizegate) -> u64 {
     sizegate.metrics().sum("log_lines_dropped_total", &[]) as u64
 }
 
-/// Generates log lines until both the pipe and the proxy's log queue are full, so that lines are dropped.
+/// Generates log lines until both the pipe and the proxy's log queue are full, so that lines are
+/// dropped.
 fn fill_log(sizegate: &Sizegate, broker: &Broker) {
     for number in 0..20_000 {
         serve_client(sizegate, broker, number);
@@ -81,7 +83,8 @@ fn clients_are_served_while_the_log_is_blocked_and_one_line_counts_the_dropped_o
         (line["target"] == "sizegate_telemetry::log::queue").then_some(line)
     });
     assert_eq!(report.unwrap()["count"], dropped_lines(&sizegate));
-    // The lines before the report are those that were buffered: about 1 MiB in the log queue, and 64 KiB in the pipe.
+    // The lines before the report are those that were buffered: about 1 MiB in the log queue, and
+    // 64 KiB in the pipe.
     assert!((1_000_000..1_130_000).contains(&read_bytes), "{read_bytes}");
 
     sizegate.process().signal("TERM");
@@ -137,7 +140,8 @@ fn clients_are_accepted_during_each_read_of_a_changed_certificate() {
     while !sizegate.log().contains("certificates reloaded") {
         // Opening the FIFO for writing blocks until sizegate opens it for reading.
         let mut pending_read = File::options().write(true).open(&cert).unwrap();
-        // The same thread serves the admin port, accepts clients and handles signals, so this checks all three.
+        // The same thread serves the admin port, accepts clients and handles signals, so this
+        // checks all three.
         assert_eq!(sizegate.get("/livez").0, 200);
         hang(&cert);
         pending_read.write_all(changed.as_bytes()).unwrap();

@@ -19,7 +19,8 @@ pub fn becomes_unready(sizegate: &Sizegate, words: &str) {
     });
 }
 
-/// Starts a broker, and returns it with a flag. While the flag is set, the broker hangs on every request except ApiVersions.
+/// Starts a broker, and returns it with a flag. While the flag is set, the broker hangs on every
+/// request except ApiVersions.
 pub fn hanging_after_api_versions(hangs: bool) -> (Broker, Arc<AtomicBool>) {
     let hangs = Arc::new(AtomicBool::new(hangs));
     let flag = Arc::clone(&hangs);

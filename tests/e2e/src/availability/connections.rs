@@ -1,4 +1,5 @@
-//! Tests connection limits, idle clients, clients that never read, and unexpected PROXY protocol headers.
+//! Tests connection limits, idle clients, clients that never read, and unexpected PROXY protocol
+//! headers.
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
@@ -15,7 +16,8 @@ use sizegate_test_support::{
 
 const TOPICS: [(&str, i32, u64); 1] = [("orders", 1, 100_000_000)];
 
-/// Starts a proxy with these limits on open files, and returns it with its client and admin addresses.
+/// Starts a proxy with these limits on open files, and returns it with its client and admin
+/// addresses.
 fn with_open_files(broker: &Broker, soft: u32, hard: u32) -> (Supervised, SocketAddr, SocketAddr) {
     let dir = new_dir("limited");
     let port = ports::free_ports(3);
@@ -114,8 +116,8 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
         })
         .collect();
     eventually(HANG_TIMEOUT, "responses are backlogged", || {
-        // Wait until the backlogged responses exceed their share of the budget. Above that share, connections read in small
-        // steps.
+        // Wait until the backlogged responses exceed their share of the budget. Above that share,
+        // connections read in small steps.
         (metric("held_bytes") > (BUDGET / 4 + (3 << 20)) / 4).then_some(())
     });
 
@@ -134,8 +136,8 @@ fn clients_that_never_read_do_not_make_a_producer_wait_for_memory() {
     });
 }
 
-/// Returns the seconds until the kernel's next keepalive probe on the socket with these ports, or `None` if the socket has no
-/// keepalive timer.
+/// Returns the seconds until the kernel's next keepalive probe on the socket with these ports, or
+/// `None` if the socket has no keepalive timer.
 #[cfg(target_os = "linux")]
 fn keepalive_seconds(local_port: u16, remote_port: u16) -> Option<u64> {
     let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
@@ -144,7 +146,8 @@ fn keepalive_seconds(local_port: u16, remote_port: u16) -> Option<u64> {
         .map(|line| line.split_whitespace().collect::<Vec<_>>());
     let has = |address: &str, port: u16| address.ends_with(&format!(":{port:04X}"));
     let row = rows.find(|row| has(row[1], local_port) && has(row[2], remote_port))?;
-    // Timer 2 is keepalive; its time is in hundredths of a second (proc_net_tcp in the kernel's documentation).
+    // Timer 2 is keepalive; its time is in hundredths of a second (proc_net_tcp in the kernel's
+    // documentation).
     Some(u64::from_str_radix(row[5].strip_prefix("02:")?, 16).unwrap() / 100)
 }
 

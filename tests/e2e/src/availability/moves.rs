@@ -1,4 +1,5 @@
-//! Tests that a replica serves one cluster at a time while its bootstrap name moves, with two scripted clusters.
+//! Tests that a replica serves one cluster at a time while its bootstrap name moves, with two
+//! scripted clusters.
 
 mod addresses;
 mod hazards;

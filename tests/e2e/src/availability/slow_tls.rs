@@ -63,7 +63,8 @@ fn the_bytes_of_an_incomplete_tls_record_count_as_progress() {
     let mut encrypted = Vec::new();
     while slow.conn.write_tls(&mut encrypted).unwrap() > 0 {}
     waiting.write_all(&request[..100_000]).unwrap();
-    // Send at 10 kB/s. Each of the two TLS records then takes twice as long to arrive as the timeout for a silent client.
+    // Send at 10 kB/s. Each of the two TLS records then takes twice as long to arrive as the
+    // timeout for a silent client.
     for piece in encrypted.chunks(500) {
         slow.sock.write_all(piece).unwrap();
         std::thread::sleep(Duration::from_millis(50));

@@ -1,4 +1,5 @@
-//! Tests that the Dockerfile copies every file that its first stage uses. `make check-containers` runs the real build.
+//! Tests that the Dockerfile copies every file that its first stage uses. `make check-containers`
+//! runs the real build.
 
 use std::fs;
 use std::path::Path;
@@ -11,8 +12,8 @@ fn read(name: &str) -> String {
     fs::read_to_string(repo().join(name)).unwrap()
 }
 
-/// Replays the first stage's `COPY` instructions in a temporary directory. Returns the files that the stage's `RUN`
-/// instructions need but that were not copied.
+/// Replays the first stage's `COPY` instructions in a temporary directory. Returns the files that
+/// the stage's `RUN` instructions need but that were not copied.
 fn missing_files(dockerfile: &str) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let stage = dockerfile
@@ -55,8 +56,8 @@ fn copy(arguments: &str, dir: &Path) {
     assert!(copied.unwrap().success(), "COPY {arguments}");
 }
 
-/// Returns the repository paths that a shell script uses but that are missing from `dir`. The scripts that it calls are checked
-/// too.
+/// Returns the repository paths that a shell script uses but that are missing from `dir`. The
+/// scripts that it calls are checked too.
 fn missing_from_script(script: &str, dir: &Path) -> Vec<String> {
     let code = script
         .lines()

@@ -7,8 +7,8 @@ use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{HANG_TIMEOUT, eventually, http, ports};
 
-/// Runs a proxy on a terminal until it is ready, and returns its bootstrap port and its output. The `script` command from
-/// util-linux provides the terminal.
+/// Runs a proxy on a terminal until it is ready, and returns its bootstrap port and its output. The
+/// `script` command from util-linux provides the terminal.
 fn startup_output(env: &[(&str, &str)]) -> (u16, String) {
     let broker = Broker::healthy(&[("orders", 1, 1_000_000)]);
     let port = ports::free_ports(12);

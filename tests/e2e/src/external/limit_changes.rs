@@ -7,12 +7,13 @@ use sizegate_test_support::{
     Connection, HANG_TIMEOUT, Kafka, Part, Topic, batch_of_bytes, eventually,
 };
 
-/// The maximum number of batches that may be sent before a changed limit takes effect. Sending them takes about a
-/// second on an idle machine. The tests count batches instead of time, so that they also pass on a busy machine.
+/// The maximum number of batches that may be sent before a changed limit takes effect. Sending them
+/// takes about a second on an idle machine. The tests count batches instead of time, so that they
+/// also pass on a busy machine.
 pub const SOON: usize = 100;
 
-/// Returns a unique timestamp. Batches must differ, because sizegate treats repeated refusals of an identical batch as
-/// a resend loop.
+/// Returns a unique timestamp. Batches must differ, because sizegate treats repeated refusals of an
+/// identical batch as a resend loop.
 pub fn time() -> i64 {
     static TIME: AtomicI64 = AtomicI64::new(1_700_000_000_000);
     TIME.fetch_add(1, Ordering::Relaxed)
@@ -23,7 +24,8 @@ pub fn fresh(bytes: usize) -> Bytes {
     batch_of_bytes(bytes).base_timestamp(time()).build()
 }
 
-/// Waits until the broker enforces a limit. The broker answers AlterConfigs before the new limit takes effect.
+/// Waits until the broker enforces a limit. The broker answers AlterConfigs before the new limit
+/// takes effect.
 pub fn applies(kafka: &Kafka, topic: &Topic, limit: usize) {
     applies_at(&kafka.bootstrap(), topic, 0, limit);
 }

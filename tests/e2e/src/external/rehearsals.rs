@@ -1,8 +1,10 @@
-//! Follows the manual against a real broker while ordinary applications run, and checks that no step harms them.
+//! Follows the manual against a real broker while ordinary applications run, and checks that no
+//! step harms them.
 //!
-//! Each test in [`journeys`] takes one simulated [`reader`] through several [`pages`] of the manual. The commands,
-//! configuration, permissions and client settings come from the pages' text. After each change, the [`applications`] send a
-//! backlog of records, and [`verdict`] checks which records have arrived.
+//! Each test in [`journeys`] takes one simulated [`reader`] through several [`pages`] of the
+//! manual. The commands, configuration, permissions and client settings come from the pages' text.
+//! After each change, the [`applications`] send a backlog of records, and [`verdict`] checks which
+//! records have arrived.
 
 mod applications;
 mod backlog;

@@ -38,8 +38,8 @@ fn aliases_and_merge_keys_share_values() {
         json!({"uncompressed_bytes": "4MiB", "record_bytes": "1MiB"})
     );
 
-    // A section's own keys override those merged with `<<`, whether they come before or after it. Earlier merged sections
-    // override later ones.
+    // A section's own keys override those merged with `<<`, whether they come before or after it.
+    // Earlier merged sections override later ones.
     let rules = &config(format!(
         "{MINIMAL}rules:\n\
          - {{name: a, topics: [a], limits: &a {{key_bytes: 1, value_bytes: 1}}}}\n\

@@ -1,4 +1,5 @@
-//! Compares the review of generated pairs of files with what two running proxies do with the same records.
+//! Compares the review of generated pairs of files with what two running proxies do with the same
+//! records.
 
 use std::fs;
 
@@ -210,7 +211,8 @@ fn whatever_only_the_new_file_refuses_is_in_a_stricter_group_and_every_example_i
         );
         let [old, new] = pair(&mut Random(seed), &store);
         let context = format!("seed {seed}\n{old}\n{new}");
-        // The broker reports no limit, like a review without a cluster. It has no side topic, so a diverted record is refused.
+        // The broker reports no limit, like a review without a cluster. It has no side topic, so a
+        // diverted record is refused.
         let broker = Broker::healthy(&TOPICS.map(|topic| (topic, 1, 0)));
         broker.update(|cluster| cluster.forbids_configs = true);
         let [before, after] =

@@ -1,5 +1,5 @@
-//! Tests that rules are enforced in three situations: a broker's metadata lags behind its log, a topic is hidden from the
-//! control plane, and the metadata has changed since the proxy read it.
+//! Tests that rules are enforced in three situations: a broker's metadata lags behind its log, a
+//! topic is hidden from the control plane, and the metadata has changed since the proxy read it.
 
 use std::assert_matches;
 use std::net::SocketAddr;
@@ -24,7 +24,8 @@ const MESSAGE_TOO_LARGE: i16 = 10;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const UNKNOWN_TOPIC_ID: i16 = 100;
 
-/// The metadata that the broker reports for the topic `orders`. It may omit partitions to which the broker accepts writes.
+/// The metadata that the broker reports for the topic `orders`. It may omit partitions to which the
+/// broker accepts writes.
 #[derive(Clone)]
 struct View {
     partitions: i32,
@@ -132,7 +133,8 @@ impl View {
     }
 }
 
-/// Starts a broker that accepts every batch and answers the control plane's Metadata requests from `view`.
+/// Starts a broker that accepts every batch and answers the control plane's Metadata requests from
+/// `view`.
 fn broker(view: &Arc<Mutex<View>>) -> Broker {
     let view = Arc::clone(view);
     Broker::start_with_control_script(
@@ -142,7 +144,8 @@ fn broker(view: &Arc<Mutex<View>>) -> Broker {
     )
 }
 
-/// Starts a proxy in front of `broker`. The proxy refreshes its list of topics at the interval `refresh`.
+/// Starts a proxy in front of `broker`. The proxy refreshes its list of topics at the interval
+/// `refresh`.
 fn proxy(broker: &Broker, refresh: &str, yaml: &str) -> Sizegate {
     Sizegate::builder(&broker.bootstrap())
         .cluster(&format!("admin: {{refresh_interval: {refresh}}}"))
@@ -155,8 +158,8 @@ fn orders(broker: &Broker) -> Topic {
     broker.topic("orders")
 }
 
-/// Builds a batch with one value of `bytes` bytes. Each batch gets a unique timestamp, because the proxy would mistake
-/// identical batches for a retry loop.
+/// Builds a batch with one value of `bytes` bytes. Each batch gets a unique timestamp, because the
+/// proxy would mistake identical batches for a retry loop.
 pub fn value(bytes: usize) -> Bytes {
     static TIME: Mutex<i64> = Mutex::new(1_700_000_000_000);
     let mut time = TIME.lock().unwrap();
@@ -214,7 +217,8 @@ fn a_rule_is_enforced_on_a_newly_added_partition() {
             assert_eq!(codes, [0, MESSAGE_TOO_LARGE], "v{version}");
             let text = responses[1].text.as_deref().unwrap_or_default();
             assert!(text.contains("gate=record"), "{text}");
-            // Partitions 7 and 8 are not in the broker's metadata, although the broker accepts writes to them.
+            // Partitions 7 and 8 are not in the broker's metadata, although the broker accepts
+            // writes to them.
             let parts = [Part::at(&topic, 7, large()), Part::at(&topic, 8, small())];
             let codes = send(connection, version, &parts);
             assert_eq!(codes, [UNKNOWN_TOPIC_OR_PARTITION, 0], "v{version}");
@@ -226,8 +230,8 @@ fn a_rule_is_enforced_on_a_newly_added_partition() {
                 );
             }
         }
-        // With `acks=0`, an error other than a size refusal closes the connection, as it does on a broker. Here that is the
-        // unknown partition. The other partition's batch is still stored.
+        // With `acks=0`, an error other than a size refusal closes the connection, as it does on a
+        // broker. Here that is the unknown partition. The other partition's batch is still stored.
         let parts = [Part::at(&topic, 7, large()), Part::at(&topic, 8, small())];
         new.send_produce(version, 0, &parts);
         assert_eq!(new.read_frame(), Err(ErrorKind::Closed));
@@ -257,8 +261,8 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
                 send(&mut connection, 9, &parts),
                 [UNKNOWN_TOPIC_OR_PARTITION, 0]
             );
-            // Version 13 identifies the topic by id. The proxy cannot resolve that id to a name, so it cannot find the rule and
-            // refuses both batches.
+            // Version 13 identifies the topic by id. The proxy cannot resolve that id to a name, so
+            // it cannot find the rule and refuses both batches.
             assert_eq!(
                 send(&mut connection, 13, &parts),
                 [UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_ID]
@@ -291,7 +295,8 @@ fn a_rule_is_enforced_when_a_brokers_metadata_lags_behind_its_log() {
     assert!(all.iter().all(|bytes| *bytes < 1_000), "{all:?}");
 }
 
-/// The broker that the control plane queries has older metadata than the broker that the client is connected to.
+/// The broker that the control plane queries has older metadata than the broker that the client is
+/// connected to.
 #[test]
 fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
     for version in [9, 13] {
@@ -310,7 +315,8 @@ fn an_unknown_partition_is_looked_up_on_the_sessions_own_broker() {
         assert_eq!(send(&mut connection, version, &parts), [MESSAGE_TOO_LARGE]);
         let parts = [Part::at(&topic, 0, small())];
         assert_eq!(send(&mut connection, version, &parts), [0]);
-        // The session's broker gains a partition, while the other broker still does not know the topic.
+        // The session's broker gains a partition, while the other broker still does not know the
+        // topic.
         ahead.lock().unwrap().partitions = 2;
         eventually(
             HANG_TIMEOUT,
@@ -380,8 +386,8 @@ fn a_rule_is_enforced_while_and_after_the_topic_is_hidden_from_the_control_plane
     assert!(all.iter().all(|bytes| *bytes < 1_000), "{all:?}");
 }
 
-/// A session's cached entry for a topic must expire, so that its limits and counters stay current. This applies whether the
-/// session resolved the topic by id or by name.
+/// A session's cached entry for a topic must expire, so that its limits and counters stay current.
+/// This applies whether the session resolved the topic by id or by name.
 #[test]
 fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
     let view = View::of(1);
@@ -395,8 +401,8 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
             [0]
         );
     }
-    // Simulate a lagging broker that does not know the topic. Scraping the metrics during that time removes the topic's
-    // counters.
+    // Simulate a lagging broker that does not know the topic. Scraping the metrics during that time
+    // removes the topic's counters.
     {
         let mut view = view.lock().unwrap();
         view.is_listed = false;
@@ -427,7 +433,8 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
         assert_eq!(send(connection, *version, &parts), [MESSAGE_TOO_LARGE]);
         let counts = (counted("forwarded"), counted("refused"));
         assert_eq!(counts, (forwarded + 1.0, refused + 1.0), "v{version}");
-        // These records are within the rule, but the batch exceeds the topic's learned limit of 5,000 bytes.
+        // These records are within the rule, but the batch exceeds the topic's learned limit of
+        // 5,000 bytes.
         let parts = [Part::at(
             &topic,
             1,
@@ -442,8 +449,8 @@ fn open_sessions_resolve_a_topic_again_after_it_was_missing_from_a_listing() {
     }
 }
 
-/// Many oversized batches for unknown partitions must cause only a few Metadata requests. The proxy has at most one such
-/// request in flight per broker.
+/// Many oversized batches for unknown partitions must cause only a few Metadata requests. The proxy
+/// has at most one such request in flight per broker.
 #[test]
 fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
     const ASKERS: usize = 40;
@@ -466,8 +473,8 @@ fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
                     let parts: Vec<Part> = (0..20)
                         .map(|n| Part::at(topic, 10 + (asker * round + n) as i32, large()))
                         .collect();
-                    // Wait at the barrier only after building the batches. `value` takes a lock, so it would stagger the
-                    // threads again.
+                    // Wait at the barrier only after building the batches. `value` takes a lock, so
+                    // it would stagger the threads again.
                     barrier.wait();
                     let codes = send(&mut connection, 9, &parts);
                     assert_eq!(codes, [UNKNOWN_TOPIC_OR_PARTITION; 20]);
@@ -476,14 +483,14 @@ fn concurrent_lookups_of_unknown_partitions_share_a_metadata_request() {
         }
     });
     let asks = view.lock().unwrap().asks - before;
-    // Each round needs one Metadata request for its first lookup, and one more for the lookups that arrive while it is in
-    // flight. A busy machine may need more.
+    // Each round needs one Metadata request for its first lookup, and one more for the lookups that
+    // arrive while it is in flight. A busy machine may need more.
     assert!((ROUNDS..=ROUNDS * 5).contains(&asks), "{asks} requests");
     assert!(stored(&broker).is_empty());
 }
 
-/// In some cases, the proxy leaves it to the broker to enforce a learned limit. A batch that exceeds that limit must still be
-/// checked against the rules.
+/// In some cases, the proxy leaves it to the broker to enforce a learned limit. A batch that
+/// exceeds that limit must still be checked against the rules.
 #[test]
 fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
     let view = View::of(2);
@@ -498,7 +505,8 @@ fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
             send(&mut connection, version, &parts),
             [UNKNOWN_TOPIC_OR_PARTITION]
         );
-        // A transactional batch without a transactional id makes the broker refuse the whole request.
+        // A transactional batch without a transactional id makes the broker refuse the whole
+        // request.
         let spoils = batch([Record::filled(10)])
             .producer(7, 0, 0)
             .transactional();
@@ -520,8 +528,9 @@ fn rules_still_apply_when_an_exceeded_learned_limit_is_left_to_the_broker() {
     );
 }
 
-/// The broker validates a batch's transaction before its size, and only the broker knows whether the transaction has begun. The
-/// proxy cannot predict the broker's error, so it leaves learned limits to the broker.
+/// The broker validates a batch's transaction before its size, and only the broker knows whether
+/// the transaction has begun. The proxy cannot predict the broker's error, so it leaves learned
+/// limits to the broker.
 #[test]
 fn a_transactional_batch_bypasses_learned_limits_but_not_rules() {
     let view = View::of(1);

@@ -7,7 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
 
-/// The length of a fragment. It is long enough that a fragment of a random secret does not appear in an output by chance.
+/// The length of a fragment. It is long enough that a fragment of a random secret does not appear
+/// in an output by chance.
 const PIECE_BYTES: usize = 6;
 
 static DECIMAL: LazyLock<Regex> = LazyLock::new(|| Regex::new("[0-9]+").unwrap());

@@ -6,7 +6,8 @@ use super::{DIVERTING, LEARNED, REPLACING, RULED, TOPICS};
 
 /// Value sizes around and between the two limits.
 const SPECIALS: [usize; 7] = [5_999, 6_000, 6_001, 9_000, 11_999, 12_000, 12_001];
-/// Value sizes for the diverting topics. The last is large enough to need a reservation from the memory budget.
+/// Value sizes for the diverting topics. The last is large enough to need a reservation from the
+/// memory budget.
 const DIVERTIBLE: [usize; 7] = [5_999, 6_000, 6_001, 11_999, 12_000, 12_001, 200_000];
 /// Value sizes within both limits.
 const WITHIN: [usize; 2] = [5_999, 6_000];
@@ -24,7 +25,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Returns whether the producer has `acks=0`, in which case it reports every record as delivered.
+    /// Returns whether the producer has `acks=0`, in which case it reports every record as
+    /// delivered.
     pub fn is_unawaited(&self) -> bool {
         self.args.contains(&("p.acks", "0"))
     }
@@ -40,8 +42,8 @@ pub enum Client {
 }
 
 impl Client {
-    /// Returns the topics that this client's consumer reads. kafka-python has only gzip built in, so it reads only the
-    /// uncompressed topic.
+    /// Returns the topics that this client's consumer reads. kafka-python has only gzip built in,
+    /// so it reads only the uncompressed topic.
     pub fn topics(self) -> &'static [&'static str] {
         match self {
             Client::KafkaPython => &[LEARNED],
@@ -63,10 +65,11 @@ impl Client {
 
 /// The producers of the soak test.
 ///
-/// The idempotent librdkafka producer sends only records within the limits. After a refusal and a connection failure, it could
-/// resend records under a new epoch, which would duplicate them.
+/// The idempotent librdkafka producer sends only records within the limits. After a refusal and a
+/// connection failure, it could resend records under a new epoch, which would duplicate them.
 ///
-/// The producers of the diverting topic are not idempotent, because diverting without placeholders requires that.
+/// The producers of the diverting topic are not idempotent, because diverting without placeholders
+/// requires that.
 pub const WRITERS: [Writer; 12] = [
     Writer {
         name: "java",

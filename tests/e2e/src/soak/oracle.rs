@@ -1,15 +1,20 @@
 //! Checks the invariants of the soak test against the clients' logs and the brokers' data.
 //!
-//! * Every acknowledged record is stored at the offset that the client received. The diverting topic is an exception, because
-//!   its offsets are not exact. Its records only have to be in the right partition of that topic or of the side topic.
-//! * A producer that guarantees at-most-once storage has no duplicates. A record refused for its size is not stored.
-//! * No record above the larger limit is stored, and no record within the smaller limit is refused for its size. A record
-//!   between the two limits must get the verdict of the current limit, unless the limit changed while it was in flight.
+//! * Every acknowledged record is stored at the offset that the client received. The diverting
+//!   topic is an exception, because its offsets are not exact. Its records only have to be in the
+//!   right partition of that topic or of the side topic.
+//! * A producer that guarantees at-most-once storage has no duplicates. A record refused for its
+//!   size is not stored.
+//! * No record above the larger limit is stored, and no record within the smaller limit is refused
+//!   for its size. A record between the two limits must get the verdict of the current limit,
+//!   unless the limit changed while it was in flight.
 //! * The diverting topic refuses nothing, and its side topic holds only records above the limit.
-//! * On the topic with placeholders, an acknowledged record's offset holds either the record or a placeholder. If it holds a
-//!   placeholder, the record is in the side topic. No placeholder is stored twice.
-//! * With `acks=0`, a record within the limit may be lost only because of a fault, and never because another record is refused.
-//!   This includes the last few records before a fault, which the broker may not have replicated yet.
+//! * On the topic with placeholders, an acknowledged record's offset holds either the record or a
+//!   placeholder. If it holds a placeholder, the record is in the side topic. No placeholder is
+//!   stored twice.
+//! * With `acks=0`, a record within the limit may be lost only because of a fault, and never
+//!   because another record is refused. This includes the last few records before a fault, which
+//!   the broker may not have replicated yet.
 //! * Every consumer received every stored record at its offset.
 
 mod tests;
@@ -22,17 +27,19 @@ use std::path::PathBuf;
 use super::clients::{Client, READERS, WRITERS, Writer};
 use super::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, SIDE};
 
-/// The maximum percentage of `acks=0` records that may be lost because they were sent just before a kill or pause.
+/// The maximum percentage of `acks=0` records that may be lost because they were sent just before a
+/// kill or pause.
 const MAX_INTERRUPTED_PERCENT: u64 = 5;
 
 /// The files and limit changes of a run.
 pub struct Evidence {
     /// The directory with one file per client, and the brokers' records in `stored`.
     pub dir: PathBuf,
-    /// The periods in which each limit applied: first for the limit that the rules set, and second for the learned limit.
+    /// The periods in which each limit applied: first for the limit that the rules set, and second
+    /// for the learned limit.
     pub windows: [Vec<Window>; 2],
-    /// The periods without a fault. Each starts when the cluster has recovered from one fault, and ends when the next fault
-    /// starts. A limit change does not count as a fault.
+    /// The periods without a fault. Each starts when the cluster has recovered from one fault, and
+    /// ends when the next fault starts. A limit change does not count as a fault.
     pub healthy: Vec<Range<u64>>,
     /// The times at which a proxy began to drain. Each is the end of a healthy period.
     pub drains: Vec<u64>,
@@ -55,7 +62,8 @@ impl Evidence {
         BufReader::new(file).lines().map(Result::unwrap)
     }
 
-    /// Returns the limit that decides a record's verdict, or `None` if the limit changed and either verdict is correct.
+    /// Returns the limit that decides a record's verdict, or `None` if the limit changed and either
+    /// verdict is correct.
     fn limit_for(&self, topic: &str, fate: &Fate) -> Option<usize> {
         let mut windows = self.windows[usize::from(topic == LEARNED)].iter();
         match windows.find(|window| window.from <= fate.sent && fate.done <= window.until) {
@@ -247,7 +255,8 @@ fn check_writer(
         });
         if is_acknowledged && is_in(SIDE) {
             count("diverted");
-            // The acknowledgement has an offset only if the batch also had records that were forwarded to the original topic.
+            // The acknowledgement has an offset only if the batch also had records that were
+            // forwarded to the original topic.
             if fate.offset >= 0 {
                 count("diverted from a mixed batch");
             }
@@ -255,7 +264,8 @@ fn check_writer(
         if replaces && is_in(SIDE) && !is_in(writer.topic) {
             unclaimed = unclaimed.saturating_sub(1);
         }
-        // Each retry of a batch with placeholders writes another copy to the side topic, so those copies are not duplicates.
+        // Each retry of a batch with placeholders writes another copy to the side topic, so those
+        // copies are not duplicates.
         if places
             .iter()
             .filter(|place| !replaces || place.topic != SIDE)
@@ -267,8 +277,8 @@ fn check_writer(
                 complain("doubled");
             }
         }
-        // The offset may be negative, because the broker returns no offset when it recognises a retry as the duplicate of an
-        // older batch.
+        // The offset may be negative, because the broker returns no offset when it recognises a
+        // retry as the duplicate of an older batch.
         let is_expected = |place: &Place| {
             (place.topic == writer.topic || (diverts && place.topic == SIDE))
                 && (place.partition, place.bytes) == (fate.partition, fate.bytes)
@@ -348,7 +358,8 @@ fn check_writer(
     wrong
 }
 
-/// Returns the time at which a producer sent its last stored record, for each healthy period and partition.
+/// Returns the time at which a producer sent its last stored record, for each healthy period and
+/// partition.
 fn last_stored(evidence: &Evidence, name: &str, places: &Places) -> HashMap<(usize, i32), u64> {
     let mut times = HashMap::new();
     for line in evidence.lines(name) {

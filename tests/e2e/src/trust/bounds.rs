@@ -1,4 +1,5 @@
-//! Tests the bounds on connections, uploads and credentials that the security guide and `ARCHITECTURE.md` state.
+//! Tests the bounds on connections, uploads and credentials that the security guide and
+//! `ARCHITECTURE.md` state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -22,7 +23,8 @@ fn at_most_48_pipelined_requests_are_uploaded_if_the_broker_reports_no_permissio
             let mut response =
                 scripted::produce_response(&request.decode::<ProduceRequest>(), request.version);
             response.responses[0].partition_responses[0].error_code = TOPIC_AUTHORIZATION_FAILED;
-            // Delaying the first denial gives the proxy time to reach its maximum number of uploads.
+            // Delaying the first denial gives the proxy time to reach its maximum number of
+            // uploads.
             let delay = Duration::from_secs(if request.nth == 0 { 2 } else { 0 });
             vec![Step::Wait(delay), Step::Send(request.response(&response))]
         })
@@ -125,7 +127,8 @@ fn an_idle_connection_keeps_no_buffer_from_its_last_request() {
         batch(vec![Record::filled(50_000); 4]).build(),
     )];
     let mut idle = Vec::new();
-    // Take the baseline after ten connections, so that it includes the buffers that the worker allocates only once.
+    // Take the baseline after ten connections, so that it includes the buffers that the worker
+    // allocates only once.
     let [before, after] = [10, CONNECTIONS].map(|count| {
         for _ in 0..count {
             let mut connection = Connection::open(sizegate.node(1));

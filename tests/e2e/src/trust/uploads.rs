@@ -1,4 +1,5 @@
-//! Tests that an authenticated client cannot fill the object store with values for a topic that it may not write to.
+//! Tests that an authenticated client cannot fill the object store with values for a topic that it
+//! may not write to.
 
 use kafka_protocol::messages::{ApiKey, ProduceRequest};
 use sizegate_test_support::scripted::{Broker, Step};

@@ -1,5 +1,6 @@
-//! Tests that the page flags only the refusals of real applications. Neither a run of `sizegate probe` nor a large
-//! dead-letter record needs attention. The checks are in `tests/browser/attention.mjs`.
+//! Tests that the page flags only the refusals of real applications. Neither a run of
+//! `sizegate probe` nor a large dead-letter record needs attention. The checks are in
+//! `tests/browser/attention.mjs`.
 
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, command};
 

@@ -1,4 +1,5 @@
-//! Tests that the page stops asking for attention when a client's trouble has ended. The checks are in `tests/browser/ended.mjs`.
+//! Tests that the page stops asking for attention when a client's trouble has ended. The checks are
+//! in `tests/browser/ended.mjs`.
 
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::{HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, Sizegate, eventually};

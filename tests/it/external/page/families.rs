@@ -1,4 +1,5 @@
-//! Tests how the page describes the limits of main topics and members. The checks are in `tests/browser/families.mjs`.
+//! Tests how the page describes the limits of main topics and members. The checks are in
+//! `tests/browser/families.mjs`.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, batch};

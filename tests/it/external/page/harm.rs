@@ -1,4 +1,5 @@
-//! Tests that the page ranks refusal groups by harm and counts diverted records. The checks are in `tests/browser/harm.mjs`.
+//! Tests that the page ranks refusal groups by harm and counts diverted records. The checks are in
+//! `tests/browser/harm.mjs`.
 
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch};
 

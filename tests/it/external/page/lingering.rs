@@ -1,4 +1,5 @@
-//! Tests that the page lists the producer of KAFKA-21068 without asking for attention. The checks are in `tests/browser/lingering.mjs`.
+//! Tests that the page lists the producer of KAFKA-21068 without asking for attention. The checks
+//! are in `tests/browser/lingering.mjs`.
 
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate};
 

@@ -1,4 +1,5 @@
-//! Tests the page while the store, a side topic or a replica is really failing. The checks are in `tests/browser/outages.mjs`.
+//! Tests the page while the store, a side topic or a replica is really failing. The checks are in
+//! `tests/browser/outages.mjs`.
 
 use std::fs;
 

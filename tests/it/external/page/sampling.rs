@@ -1,5 +1,5 @@
-//! Tests that the page shows large records, and tells sampled sizes from exact ones. The checks are in
-//! `tests/browser/sampling.mjs`.
+//! Tests that the page shows large records, and tells sampled sizes from exact ones. The checks are
+//! in `tests/browser/sampling.mjs`.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make;

@@ -1,4 +1,5 @@
-//! Tests the page's verdicts for a refusal with a lower bound. The checks are in `tests/browser/verdicts.mjs`.
+//! Tests the page's verdicts for a refusal with a lower bound. The checks are in
+//! `tests/browser/verdicts.mjs`.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make;

@@ -1,4 +1,5 @@
-//! Tests what developers and operators do on the page. The scripts in `tests/browser` produce their own traffic with kcat.
+//! Tests what developers and operators do on the page. The scripts in `tests/browser` produce their
+//! own traffic with kcat.
 
 use sizegate_test_support::programs::script;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate};

@@ -1,8 +1,8 @@
-//! Checks the parts of the public surface that need a running proxy: JSON fields, exit codes and the fields of refusal
-//! messages.
+//! Checks the parts of the public surface that need a running proxy: JSON fields, exit codes and
+//! the fields of refusal messages.
 //!
-//! A single scenario runs on a dedicated cluster. It populates every list and optional object, so that every
-//! run finds the same fields.
+//! A single scenario runs on a dedicated cluster. It populates every list and optional object, so
+//! that every run finds the same fields.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -64,8 +64,8 @@ const ROUTES: [&str; 13] = [
     "config",
 ];
 
-/// The commands that take `--output json` and `--config`. Their order matters, because some commands change the state that
-/// later ones report.
+/// The commands that take `--output json` and `--config`. Their order matters, because some
+/// commands change the state that later ones report.
 const COMMANDS: [&str; 31] = [
     "check",
     "check --no-secrets",
@@ -100,7 +100,8 @@ const COMMANDS: [&str; 31] = [
     "claim erase loans 0 0",
 ];
 
-/// The JSON objects whose keys are data rather than field names. For example, the keys of `outcomes` are request outcomes.
+/// The JSON objects whose keys are data rather than field names. For example, the keys of
+/// `outcomes` are request outcomes.
 const MAPS: [&str; 4] = [
     "outcomes",
     "fallback_records",
@@ -206,8 +207,8 @@ fn refuse_batches(kafka: &Kafka, sizegate: &Sizegate, entries: &mut Entries) {
     }
 }
 
-/// Sends a batch with one small and one oversized record to `topic`, posing as a client that never splits batches. Returns
-/// the message that the admin server shows for the batch.
+/// Sends a batch with one small and one oversized record to `topic`, posing as a client that never
+/// splits batches. Returns the message that the admin server shows for the batch.
 fn send_mixed_batch(kafka: &Kafka, sizegate: &Sizegate, topic: &str) -> Option<String> {
     let known = admin::metadata(&mut Connection::open(kafka.bootstrap()), &[topic]);
     let topic = sizegate_test_support::Topic {
@@ -355,8 +356,8 @@ fn list_proxy(kafka: &Kafka, sizegate: &Sizegate) -> Entries {
     entries
 }
 
-/// Lists the fields that appear only after clients have misbehaved for a while. To avoid that wait, starts an admin server
-/// with prepared state.
+/// Lists the fields that appear only after clients have misbehaved for a while. To avoid that wait,
+/// starts an admin server with prepared state.
 fn list_observations(entries: &mut Entries) {
     let state = crate::external::page::crowd::crowd();
     let topic = "orders".to_owned();
@@ -436,7 +437,8 @@ fn assert_all_commands_are_run(command: &clap::Command, path: &str, entries: &En
     }
 }
 
-/// Runs the commands that need no cluster, with input files that make them print their optional fields.
+/// Runs the commands that need no cluster, with input files that make them print their optional
+/// fields.
 fn list_offline_commands(entries: &mut Entries) {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, content: &str| {
@@ -444,7 +446,8 @@ fn list_offline_commands(entries: &mut Entries) {
         std::fs::write(&file, content).unwrap();
         file.display().to_string()
     };
-    // A few large records account for most of the bytes, so `suggest` recommends both a tighter limit and offloading.
+    // A few large records account for most of the bytes, so `suggest` recommends both a tighter
+    // limit and offloading.
     let buckets = [
         ("256", 9_999),
         ("512", 9_999),
@@ -556,7 +559,8 @@ fn json_fields_exit_codes_and_refusal_fields() {
         let message = send_mixed_batch(&kafka, &sizegate, topic);
         list_refusal(case, message.as_deref(), &mut refusals);
     }
-    // Divert the same record twice. The `divert` commands detect the second copy as a repeat and withhold it.
+    // Divert the same record twice. The `divert` commands detect the second copy as a repeat and
+    // withhold it.
     let logs = sizegate_test_support::Topic {
         name: "logs".to_owned(),
         id: Default::default(),

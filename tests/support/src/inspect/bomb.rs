@@ -8,7 +8,8 @@ use super::make::{XERIAL_HEADER, varint, xerial_chunk};
 
 const GIBIBYTE: usize = 1 << 30;
 
-/// Encodes a record with a value of `zeros` zero bytes, and returns only the bytes before the value and the bytes after it.
+/// Encodes a record with a value of `zeros` zero bytes, and returns only the bytes before the value
+/// and the bytes after it.
 fn record_head_and_tail(zeros: usize) -> (Vec<u8>, Vec<u8>) {
     let mut head = vec![0, 0, 0];
     head.extend(varint(-1));
@@ -52,7 +53,8 @@ fn zstd_bomb() -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// Returns one lz4 frame that repeats a compressed block of zeros. The record's head and tail are in uncompressed blocks.
+/// Returns one lz4 frame that repeats a compressed block of zeros. The record's head and tail are
+/// in uncompressed blocks.
 fn lz4_bomb() -> Vec<u8> {
     let (head, tail) = record_head_and_tail(GIBIBYTE);
     let mut frame = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, 0x73];
@@ -81,7 +83,8 @@ fn xerial_bomb() -> Vec<u8> {
     payload
 }
 
-/// Returns one raw snappy block that expands to 1 GiB: a literal, followed by copies with an offset of one byte.
+/// Returns one raw snappy block that expands to 1 GiB: a literal, followed by copies with an offset
+/// of one byte.
 fn snappy_bomb() -> Vec<u8> {
     let (head, tail) = record_head_and_tail(GIBIBYTE);
     let mut declared = head.len() + GIBIBYTE + tail.len();
@@ -103,7 +106,8 @@ fn snappy_bomb() -> Vec<u8> {
     block
 }
 
-/// Returns one 1 GiB record compressed with gzip, zstd and lz4. Each payload is at most a few megabytes.
+/// Returns one 1 GiB record compressed with gzip, zstd and lz4. Each payload is at most a few
+/// megabytes.
 pub fn small_bombs() -> [(Codec, Vec<u8>); 3] {
     [
         (Codec::Gzip, gzip_bomb()),
@@ -112,7 +116,8 @@ pub fn small_bombs() -> [(Codec, Vec<u8>); 3] {
     ]
 }
 
-/// Returns the payload of one 1 GiB record in snappy (about 50 MB), both with xerial framing and as one raw block.
+/// Returns the payload of one 1 GiB record in snappy (about 50 MB), both with xerial framing and as
+/// one raw block.
 pub fn snappy_bombs() -> [(Codec, Vec<u8>); 2] {
     [
         (Codec::Snappy, xerial_bomb()),

@@ -169,8 +169,8 @@ pub fn lz4_with(bytes: &[u8], info: lz4_flex::frame::FrameInfo) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// Compresses with zstd and omits the content size from the frame header. Most clients omit it, because they
-/// compress as a stream.
+/// Compresses with zstd and omits the content size from the frame header. Most clients omit it,
+/// because they compress as a stream.
 pub fn zstd(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 3).unwrap();
     encoder.write_all(bytes).unwrap();

@@ -1,4 +1,5 @@
-//! Configures brokers: the options that a test chooses, and the `server.properties` that follow from them.
+//! Configures brokers: the options that a test chooses, and the `server.properties` that follow
+//! from them.
 
 use super::{Kafka, Node, PLAIN_USER};
 
@@ -10,19 +11,21 @@ const NEVER_FENCED_MS: &str = "300000";
 pub struct KafkaOptions {
     /// The number of nodes. Their ids start at 1, and each is both a broker and a controller.
     pub nodes: i32,
-    /// Whether to add a SASL listener (PLAIN and SCRAM). If `tls` is also set, a listener for SASL over TLS is added too.
+    /// Whether to add a SASL listener (PLAIN and SCRAM). If `tls` is also set, a listener for SASL
+    /// over TLS is added too.
     pub sasl: bool,
     /// Whether to add a TLS listener.
     pub tls: bool,
     /// Additional entries for `server.properties`, which override the defaults.
     pub properties: Vec<(String, String)>,
-    /// The nodes that run in their own process. Only these can be killed or paused, and only these have a log. The other
-    /// nodes share a JVM with the nodes of other tests.
+    /// The nodes that run in their own process. Only these can be killed or paused, and only these
+    /// have a log. The other nodes share a JVM with the nodes of other tests.
     pub apart: Vec<i32>,
     /// The cluster's id, which is random by default.
     pub cluster_id: Option<String>,
-    /// Whether nodes with their own process use the JVM's optimizing compiler. Without it, the JVM does not use the CPU's
-    /// AES instructions, so a few megabytes of TLS traffic per second saturate the broker.
+    /// Whether nodes with their own process use the JVM's optimizing compiler. Without it, the JVM
+    /// does not use the CPU's AES instructions, so a few megabytes of TLS traffic per second
+    /// saturate the broker.
     pub is_optimized: bool,
     /// The address that the SASL listener advertises instead of its own.
     pub advertised_sasl: Option<String>,
@@ -149,8 +152,8 @@ impl Kafka {
             format!("share.coordinator.state.topic.min.isr={min_isr}"),
             "share.coordinator.state.topic.num.partitions=1".into(),
             "group.initial.rebalance.delay.ms=0".into(),
-            // Shorten the heartbeat interval from its default of five seconds, because group members learn their assignment
-            // from a heartbeat.
+            // Shorten the heartbeat interval from its default of five seconds, because group
+            // members learn their assignment from a heartbeat.
             "group.consumer.min.heartbeat.interval.ms=500".into(),
             "group.consumer.heartbeat.interval.ms=500".into(),
             "group.share.min.heartbeat.interval.ms=500".into(),
@@ -163,7 +166,8 @@ impl Kafka {
             "log.cleaner.backoff.ms=500".into(),
             // Tests send records with old timestamps, which a retention check would delete.
             format!("log.initial.task.delay.ms={}", i32::MAX),
-            // By default, a controller writes a no-op record twice a second, which causes half of an idle node's load.
+            // By default, a controller writes a no-op record twice a second, which causes half of
+            // an idle node's load.
             "metadata.max.idle.interval.ms=0".into(),
         ];
         if self.options.apart.is_empty() {

@@ -1,5 +1,5 @@
-//! Runs Kafka nodes in one shared JVM per release (`tests/clients/java/host`). A test cannot kill such a node, but starting
-//! it takes only a fifth of the CPU time that a new JVM needs.
+//! Runs Kafka nodes in one shared JVM per release (`tests/clients/java/host`). A test cannot kill
+//! such a node, but starting it takes only a fifth of the CPU time that a new JVM needs.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -47,8 +47,8 @@ impl HostedNode {
     }
 }
 
-/// Returns the address reserved for the OAuth server. It must be chosen before the shared JVM starts, because Kafka reads
-/// signing keys only from URLs that are listed in a JVM option.
+/// Returns the address reserved for the OAuth server. It must be chosen before the shared JVM
+/// starts, because Kafka reads signing keys only from URLs that are listed in a JVM option.
 pub(crate) fn oauth_server_address() -> SocketAddr {
     static PORT: OnceLock<u16> = OnceLock::new();
     SocketAddr::from(([127, 0, 0, 1], *PORT.get_or_init(|| ports::free_ports(1))))

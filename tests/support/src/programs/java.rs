@@ -12,8 +12,8 @@ impl Program {
         Self::java_with(class, version, "client")
     }
 
-    /// Like [`Self::java`], with the JVM's optimizing compiler. Only that compiler uses the CPU's AES instructions, so it pays off
-    /// for a client that sends many megabytes over TLS.
+    /// Like [`Self::java`], with the JVM's optimizing compiler. Only that compiler uses the CPU's
+    /// AES instructions, so it pays off for a client that sends many megabytes over TLS.
     pub fn optimized_java(class: &str, version: &str) -> Self {
         let mut arguments = arguments(version, "client");
         // This option overrides the one in the file that the first argument names.
@@ -24,7 +24,8 @@ impl Program {
         }
     }
 
-    /// Prepares a class in `tests/clients/java/SET`, with the jars of that set: `streams`, `kafka4` or `spring`.
+    /// Prepares a class in `tests/clients/java/SET`, with the jars of that set: `streams`, `kafka4`
+    /// or `spring`.
     pub fn java_with(class: &str, version: &str, set: &str) -> Self {
         Self {
             shares_jvm: true,
@@ -32,8 +33,8 @@ impl Program {
         }
     }
 
-    /// Prepares a class in `tests/clients/java`, with all of the broker's jars. Use this for OAuth clients, because they
-    /// need Jackson, and kafka-clients does not include it.
+    /// Prepares a class in `tests/clients/java`, with all of the broker's jars. Use this for OAuth
+    /// clients, because they need Jackson, and kafka-clients does not include it.
     pub fn java_with_broker_jars(class: &str, version: &str) -> Self {
         Self::jvm(class, version, "broker")
     }
@@ -43,7 +44,8 @@ impl Program {
         Self::jvm(main, version, "tools")
     }
 
-    /// Prepares a Kafka Connect worker with Kafka's own plugins and those in `tests/clients/java/connect`.
+    /// Prepares a Kafka Connect worker with Kafka's own plugins and those in
+    /// `tests/clients/java/connect`.
     pub fn connect_worker(version: &str) -> Self {
         let main = "org.apache.kafka.connect.cli.ConnectStandalone";
         Self::jvm(main, version, "connect")
@@ -69,7 +71,8 @@ impl Program {
     }
 }
 
-/// Returns a shell-quoted `java` command line that uses this set of jars. The caller appends the main class.
+/// Returns a shell-quoted `java` command line that uses this set of jars. The caller appends the
+/// main class.
 pub fn java_command_line(version: &str, set: &str) -> String {
     format!("java '{}'", arguments(version, set).join("' '"))
 }
@@ -92,8 +95,8 @@ pub fn parse_with_kafka<T: DeserializeOwned>(
     serde_json::from_value(lines.into()).unwrap()
 }
 
-/// Returns the JVM options, followed by the class path. Every class path starts with the jars of a plain client, so that all
-/// programs can use the same Class Data Sharing (CDS) archive.
+/// Returns the JVM options, followed by the class path. Every class path starts with the jars of a
+/// plain client, so that all programs can use the same Class Data Sharing (CDS) archive.
 fn arguments(version: &str, set: &str) -> Vec<String> {
     let (classes, jars) = match set {
         "client" => (None, "client"),
@@ -102,8 +105,8 @@ fn arguments(version: &str, set: &str) -> Vec<String> {
         "reference" => (Some(set), "broker"),
         _ => (Some(set), set),
     };
-    // Kafka's reader allocates and zeroes a buffer of whatever size a malformed batch declares. A larger heap would not make
-    // such a batch valid, so the reader gets a small one.
+    // Kafka's reader allocates and zeroes a buffer of whatever size a malformed batch declares. A
+    // larger heap would not make such a batch valid, so the reader gets a small one.
     let heap = if set == "reference" { "128m" } else { "1g" };
     let programs = script("install/java-classes.sh", &["client", version]);
     let client = script("install/kafka-libs.sh", &[version, "client"]);

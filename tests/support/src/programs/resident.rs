@@ -1,4 +1,5 @@
-//! Runs Java clients in reusable JVMs (`tests/clients/java/Resident.java`). Each JVM runs one client at a time.
+//! Runs Java clients in reusable JVMs (`tests/clients/java/Resident.java`). Each JVM runs one
+//! client at a time.
 
 use std::ffi::OsStr;
 use std::io::{Read, Write};

@@ -48,13 +48,14 @@ pub struct Cluster {
     pub message_max_bytes: Option<u64>,
     /// Whether DescribeConfigs fails with `TOPIC_AUTHORIZATION_FAILED (29)`.
     pub forbids_configs: bool,
-    /// The lifetime of a SASL session, where 0 means unlimited. If set, every PLAIN login succeeds. If unset, the script
-    /// must handle SASL.
+    /// The lifetime of a SASL session, where 0 means unlimited. If set, every PLAIN login succeeds.
+    /// If unset, the script must handle SASL.
     pub session_lifetime_ms: Option<i64>,
 }
 
 impl Cluster {
-    /// Describes a single broker on a free port, with `topics` (name, partitions, `max.message.bytes`).
+    /// Describes a single broker on a free port, with `topics` (name, partitions,
+    /// `max.message.bytes`).
     pub fn new(topics: &[(&str, i32, u64)]) -> Self {
         let topics = topics
             .iter()

@@ -1,7 +1,8 @@
-//! Finds every change that a record needs, by applying cures to a copy of the settings and predicting again.
+//! Finds every change that a record needs, by applying cures to a copy of the settings and
+//! predicting again.
 //!
-//! Invariant: the configuration stays valid, so raising one limit may raise those that bound it. The record passes every
-//! known limit afterwards, or a note says that it does not.
+//! Invariant: the configuration stays valid, so raising one limit may raise those that bound it.
+//! The record passes every known limit afterwards, or a note says that it does not.
 
 use std::sync::Arc;
 
@@ -209,8 +210,9 @@ impl Draft<'_> {
         Some(topic)
     }
 
-    /// Plans room for the producer's full batches, if its limit sizes them and is raised, or if `is_total` says that its
-    /// batches are refused anyway. Returns a note if the limit had to be assumed.
+    /// Plans room for the producer's full batches, if its limit sizes them and is raised, or if
+    /// `is_total` says that its batches are refused anyway. Returns a note if the limit had to be
+    /// assumed.
     fn make_room(&mut self, is_total: bool) -> Option<String> {
         let question = self.original.question;
         let needs = self.plan.needs;
@@ -235,7 +237,8 @@ impl Draft<'_> {
         })
     }
 
-    /// Returns the cures for a full batch. If they raise a rule's limit, the topic first gets a rule of its own.
+    /// Returns the cures for a full batch. If they raise a rule's limit, the topic first gets a
+    /// rule of its own.
     fn full_batch_cures(&mut self) -> Vec<Cure> {
         let Some(bytes) = self.full_batch_bytes else {
             return Vec::new();
@@ -325,7 +328,8 @@ impl Draft<'_> {
         self.plan.set(target, value);
     }
 
-    /// Raises a setting of a rule, or of its copy if other topics share it, and the settings that bound it.
+    /// Raises a setting of a rule, or of its copy if other topics share it, and the settings that
+    /// bound it.
     fn raise_rule(&mut self, name: &str, key: RuleKey, value: u64) {
         let mut rules = self.config.rules.iter().enumerate();
         let Some((position, rule)) = rules.find(|(_, rule)| rule.name == name) else {
@@ -361,7 +365,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Lets a topic accept a batch of `size_bytes`. A segment must hold the largest batch that the topic accepts.
+    /// Lets a topic accept a batch of `size_bytes`. A segment must hold the largest batch that the
+    /// topic accepts.
     fn raise_topic(&mut self, name: &str, mut size_bytes: u64) {
         let Some(topic) = self.topic(name) else {
             return;
@@ -378,7 +383,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Raises the budget or the memory limit until `is_enough`, and keeps the budget within the limit.
+    /// Raises the budget or the memory limit until `is_enough`, and keeps the budget within the
+    /// limit.
     fn raise_memory(&mut self, is_enough: impl Fn(&Config) -> bool) {
         let larger = |bytes: u64| {
             (bytes >> 20)
@@ -403,14 +409,16 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns the topic whose rule gives `topic` its limits, and the position of that rule if there is one.
+    /// Returns the topic whose rule gives `topic` its limits, and the position of that rule if
+    /// there is one.
     fn rule_owner(&self, topic: &str) -> (String, Option<usize>) {
         self.inspect(|case| {
             // The limits that members impose do not depend on the client.
             let anyone = ClientRules::default();
             let is_asked = topic == case.question.topic;
             let client = if is_asked { &case.client } else { &anyone };
-            // A rule of its own would end a member's inheritance of limits and headroom from its main topic.
+            // A rule of its own would end a member's inheritance of limits and headroom from its
+            // main topic.
             let owner = case.facts.policy.rule_owner(topic, client);
             (
                 owner.to_owned(),
@@ -436,8 +444,9 @@ impl Draft<'_> {
         name
     }
 
-    /// Inserts a copy before a rule that can match topics outside the question's family. The copy lists all of the family's
-    /// topics that have this rule, because a rule for a member alone would end its inheritance from the main topic.
+    /// Inserts a copy before a rule that can match topics outside the question's family. The copy
+    /// lists all of the family's topics that have this rule, because a rule for a member alone
+    /// would end its inheritance from the main topic.
     fn separate_rule(&mut self, position: usize) {
         let Some(shared) = self.config.rules.get(position).cloned() else {
             return;
@@ -480,8 +489,8 @@ impl Draft<'_> {
                 ..shared
             },
         );
-        // A rule that matches only a dead-letter topic adds no headroom to its limits, so remove from the copy each limit
-        // that had headroom in the shared rule.
+        // A rule that matches only a dead-letter topic adds no headroom to its limits, so remove
+        // from the copy each limit that had headroom in the shared rule.
         for after in self.configured_limits() {
             let previous = before.iter().find(|it| it.gate == after.gate);
             if let Some(limit) = previous.filter(|it| it.value > after.value) {
@@ -495,7 +504,8 @@ impl Draft<'_> {
         self.inspect(|case| case.policy.configured().cloned().collect())
     }
 
-    /// Returns the name of the rule that a topic's limits come from, after adding one if there is none.
+    /// Returns the name of the rule that a topic's limits come from, after adding one if there is
+    /// none.
     fn rule_for(&mut self, topic: &str) -> String {
         let (topic, position) = self.rule_owner(topic);
         if let Some(rule) = position.and_then(|position| self.config.rules.get(position)) {
@@ -519,7 +529,8 @@ impl Draft<'_> {
         name
     }
 
-    /// Raises the declared limit of every producer that writes this topic's retries and dead letters.
+    /// Raises the declared limit of every producer that writes this topic's retries and dead
+    /// letters.
     fn raise_writers(&mut self, main: &str, bytes: u64) {
         let reached = self
             .original

@@ -39,7 +39,8 @@ pub(super) struct NewRule {
 }
 
 impl Plan {
-    /// Starts a plan for a producer with these needs. `offloads` says whether the topic offloads its values, if that is known.
+    /// Starts a plan for a producer with these needs. `offloads` says whether the topic offloads
+    /// its values, if that is known.
     pub(in crate::explain) fn new(needs: Needs, offloads: Option<bool>) -> Self {
         Self {
             needs,
@@ -122,7 +123,8 @@ impl Plan {
                     format!("{key}={bytes}"),
                 )
             }
-            // Only that command reads the replication and the retention that a side topic must have.
+            // Only that command reads the replication and the retention that a side topic must
+            // have.
             Target::NewTopic(topic) => {
                 let text = format!(
                     "Create the side topic {topic}, with LogAppendTime, the replicas of its origins, and a max.message.bytes \
@@ -182,7 +184,8 @@ fn is_same_place(first: &Target, second: &Target) -> bool {
     }
 }
 
-/// Returns the change that raises a topic's limits, and first those of its source if it is mirrored.
+/// Returns the change that raises a topic's limits, and first those of its source if it is
+/// mirrored.
 fn topic_change(
     topic: &str,
     values: &[(&Target, u64)],
@@ -195,7 +198,8 @@ fn topic_change(
         .collect();
     let is_own = question.topic.is_empty() || topic == question.topic;
     if is_own && question.framework() == Some(Framework::MirrorMaker) {
-        // After a restart, MirrorMaker 2 can send the record before it has copied the source's new settings.
+        // After a restart, MirrorMaker 2 can send the record before it has copied the source's new
+        // settings.
         let source = Commands::for_server("SOURCE_BROKER:9092").set_topic("SOURCE_TOPIC", &configs);
         let paste = format!("{source}\n{}", commands.set_topic(topic, &configs));
         let text = at_mirror_source(question, topic);
@@ -216,7 +220,8 @@ fn topic_change(
     )
 }
 
-/// Returns the changes that raise the limit of a family's producer, and then tell sizegate about it.
+/// Returns the changes that raise the limit of a family's producer, and then tell sizegate about
+/// it.
 fn writer_changes(main: &str, bytes: u64, values: &[(&Target, u64)]) -> Vec<Change> {
     let in_producer =
         format!("Set this in the producer that writes the retries and dead letters of {main}:");

@@ -138,7 +138,8 @@ impl Plan {
         ))
     }
 
-    /// Describes the room that the producer's full batches need, if the plan raises its limit or offers an alternative to that.
+    /// Describes the room that the producer's full batches need, if the plan raises its limit or
+    /// offers an alternative to that.
     fn describe_room(&self, question: &Question) -> Option<String> {
         let profile = question.profile();
         let rule = profile.raising_rule(&self.needs)?;
@@ -176,7 +177,8 @@ impl Plan {
         }
     }
 
-    /// Describes the plan's client settings without naming an option, for a client that is not known.
+    /// Describes the plan's client settings without naming an option, for a client that is not
+    /// known.
     pub(in crate::explain) fn client_change_in_words(&self) -> Option<Change> {
         let bytes = |target| self.values.get(&target).copied();
         let sizes = [

@@ -3,8 +3,8 @@
 use sizegate_policy::Library;
 use sizegate_policy::libraries::large_values::{Needs, raising_rule};
 
-/// The settings of one client. In a template, `$B` stands for bytes, `$R` for records and `$C` for a codec. A template is empty
-/// if the client has no such setting.
+/// The settings of one client. In a template, `$B` stands for bytes, `$R` for records and `$C` for
+/// a codec. A template is empty if the client has no such setting.
 #[derive(Debug)]
 pub(in crate::explain) struct Profile {
     pub label: &'static str,
@@ -41,7 +41,8 @@ impl Profile {
         )
     }
 
-    /// Returns the whole rule for making room, if the client needs one. A program has its own name for its library's setting.
+    /// Returns the whole rule for making room, if the client needs one. A program has its own name
+    /// for its library's setting.
     pub(in crate::explain) fn raising_rule(&self, needs: &Needs) -> Option<String> {
         const SHARED: &str =
             "If the topic cannot have its own producer, raise each of the producer's topics.";
@@ -54,7 +55,8 @@ impl Profile {
         Some(format!("{rule} {SHARED}{divided}"))
     }
 
-    /// Returns the code that lets an upload finish. A program has its own syntax, which is not known.
+    /// Returns the code that lets an upload finish. A program has its own syntax, which is not
+    /// known.
     pub(in crate::explain) const fn upload_settings(
         &self,
         needs: &Needs,
@@ -222,7 +224,8 @@ pub(in crate::explain) static PROFILES: &[Profile] = &[
         client_ids: &["fluent-bit"],
         ..LIBRDKAFKA
     },
-    // A chunk grows when it is converted from MessagePack to JSON: 700,000 bytes of short fields fit a limit of 1 MiB.
+    // A chunk grows when it is converted from MessagePack to JSON: 700,000 bytes of short fields
+    // fit a limit of 1 MiB.
     Profile {
         label: "fluentd",
         place: "Fluentd's kafka2 output",

@@ -1,6 +1,8 @@
-//! Describes each possible cause of a recognised error, and passes its cure to the generator of changes.
+//! Describes each possible cause of a recognised error, and passes its cure to the generator of
+//! changes.
 //!
-//! Invariant: a value is advised without a condition only if the message proves that the current one is lower.
+//! Invariant: a value is advised without a condition only if the message proves that the current
+//! one is lower.
 
 mod refusal;
 

@@ -1,4 +1,5 @@
-//! Continues from a diagnosis to the complete answer, for `sizegate explain --error` and `POST /api/v1/diagnose`.
+//! Continues from a diagnosis to the complete answer, for `sizegate explain --error` and
+//! `POST /api/v1/diagnose`.
 
 use super::causes::KEEP_HIGHER;
 use super::{By, Diagnosis, Missing};
@@ -10,8 +11,8 @@ impl Diagnosis {
         self.missing.contains(&Missing::ExactSize)
     }
 
-    /// Removes the changes to the brokers' limits. They are based only on the message, so they could be below a limit's
-    /// actual value.
+    /// Removes the changes to the brokers' limits. They are based only on the message, so they
+    /// could be below a limit's actual value.
     pub fn withdraw_changes(&mut self) {
         for cause in self
             .causes
@@ -23,12 +24,15 @@ impl Diagnosis {
         }
     }
 
-    /// Returns the complete answer, or `None` if the message and the user's `given` facts describe no record.
+    /// Returns the complete answer, or `None` if the message and the user's `given` facts describe
+    /// no record.
     ///
-    /// A record fails with its batch, so its own size may not be the cause. If the user's size passes but the message's
-    /// own sizes are still refused, the answer is for those, and their diagnosis replaces this one.
+    /// A record fails with its batch, so its own size may not be the cause. If the user's size
+    /// passes but the message's own sizes are still refused, the answer is for those, and their
+    /// diagnosis replaces this one.
     ///
-    /// `diagnose` reads the same message with other facts. `ask` returns an answer, and whether the record passes.
+    /// `diagnose` reads the same message with other facts. `ask` returns an answer, and whether the
+    /// record passes.
     ///
     /// # Errors
     /// Either function fails.

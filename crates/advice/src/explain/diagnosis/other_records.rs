@@ -8,7 +8,8 @@ use sizegate_protocol::vocabulary::{Field, Note};
 use super::reader::Found;
 use crate::explain::Question;
 
-/// Returns the change to the producer that stops it from losing valid records too, if the refusal recommends one.
+/// Returns the change to the producer that stops it from losing valid records too, if the refusal
+/// recommends one.
 pub(super) fn remedy(found: &Found, question: &Question) -> Option<String> {
     if found.notes(Note::Unsplittable) {
         let limit_bytes = found.number(Field::LimitBytes)?;

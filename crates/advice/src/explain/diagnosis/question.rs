@@ -1,6 +1,7 @@
 //! Derives a question from the facts in an error message.
 //!
-//! Each party reports the size that it measures, so the record's value is the one that has this size by that measure.
+//! Each party reports the size that it measures, so the record's value is the one that has this
+//! size by that measure.
 
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{Field, Gate, Note};
@@ -50,7 +51,8 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
         compression: text(Field::Codec),
         idempotent: is_idempotent(found),
         software: found.software().map(str::to_owned),
-        // Another party's error shows that the producer's limits are large enough, but not what they are.
+        // Another party's error shows that the producer's limits are large enough, but not what
+        // they are.
         skips_own_limits: !is_suspect && given.max_request_size.is_none(),
         principal: None,
         has_old_format: found.notes(Note::OldFormat),
@@ -60,7 +62,8 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
     question
 }
 
-/// Returns the client that the message identifies. If the user's `software` belongs to another library, returns that library.
+/// Returns the client that the message identifies. If the user's `software` belongs to another
+/// library, returns that library.
 fn sender(found: &Found, given: &Question) -> Option<&'static str> {
     let software = given.producer.software.as_deref();
     let Some(library) = software.and_then(|software| library_of("", Some(software))) else {
@@ -72,7 +75,8 @@ fn sender(found: &Found, given: &Question) -> Option<&'static str> {
     client.or(Some(library.label()))
 }
 
-/// Returns the fields of `given` that the message contradicts. `question` is the result of [`derive()`].
+/// Returns the fields of `given` that the message contradicts. `question` is the result of
+/// [`derive()`].
 pub(super) fn contradictions(found: &Found, given: &Question, question: &Question) -> Vec<Mistake> {
     let names = [
         (
@@ -119,8 +123,9 @@ pub(super) fn contradictions(found: &Found, given: &Question, question: &Questio
         .collect()
 }
 
-/// Returns a mistake if the message is about one record and the given sizes do not match it. A message about several
-/// records contradicts no size, because a small record also fails with its batch.
+/// Returns a mistake if the message is about one record and the given sizes do not match it. A
+/// message about several records contradicts no size, because a small record also fails with its
+/// batch.
 fn size_mismatch(found: &Found, given: &Question) -> Option<Mistake> {
     let is_of_one = found.number(Field::Records) == Some(1)
         || matches!(found.suspects, [Suspect::Producer | Suspect::Buffer]);
@@ -150,8 +155,9 @@ fn size_mismatch(found: &Found, given: &Question) -> Option<Mistake> {
     })
 }
 
-/// Returns whether the user's sizes describe the refused batch, so that its compressed size applies. That requires a message
-/// without the exact size. If it has a bound, the sizes may exceed that by a tenth, which is the least margin of a new limit.
+/// Returns whether the user's sizes describe the refused batch, so that its compressed size
+/// applies. That requires a message without the exact size. If it has a bound, the sizes may exceed
+/// that by a tenth, which is the least margin of a new limit.
 fn completes_message(found: &Found, question: &Question) -> bool {
     let refused_bytes = if found.has(Field::AtLeastBytes) {
         found.size()
@@ -170,8 +176,9 @@ fn completes_message(found: &Found, question: &Question) -> bool {
         && bound_bytes.is_none_or(|bytes| given_bytes <= bytes.saturating_add(bytes / 10))
 }
 
-/// Returns what sizegate's message shows about the producer. Sequence numbers are the first obstacle to diverting that it
-/// looks for, so any other reason rules them out, or shows that placeholders make them irrelevant.
+/// Returns what sizegate's message shows about the producer. Sequence numbers are the first
+/// obstacle to diverting that it looks for, so any other reason rules them out, or shows that
+/// placeholders make them irrelevant.
 fn is_idempotent(found: &Found) -> Option<bool> {
     let is_sequenced = found.notes(Note::Sequenced);
     let is_known = is_sequenced
@@ -181,7 +188,8 @@ fn is_idempotent(found: &Found) -> Option<bool> {
     is_known.then_some(is_sequenced)
 }
 
-/// Returns the wire size of a compressed batch, if that is a better estimate for one of its records than no compression at all.
+/// Returns the wire size of a compressed batch, if that is a better estimate for one of its records
+/// than no compression at all.
 fn max_compressed_bytes(found: &Found, question: &Question) -> Option<u64> {
     let useful = BATCH_HEADER_BYTES..EstimatedRecord::of(question).uncompressed_bytes;
     let wire_bytes = found.number(Field::BatchBytes);
@@ -214,7 +222,8 @@ fn add_sizes(found: &Found, question: &mut Question) {
     }
     let records = found.number(Field::Records).unwrap_or(1);
     let is_compressed = found.is_compressed();
-    // The sizes of a batch say nothing about one of its records, but new limits must allow them if they are too large as well.
+    // The sizes of a batch say nothing about one of its records, but new limits must allow them if
+    // they are too large as well.
     let is_whole = records == 1
         || !found.is_alone() && !gate.is_some_and(Gate::is_per_record)
         || found.lists(Field::AlsoGates, Gate::Uncompressed.label());
@@ -223,7 +232,8 @@ fn add_sizes(found: &Found, question: &mut Question) {
     } else {
         None
     };
-    // A bound on the batch says less than the size of a record that the message names among several.
+    // A bound on the batch says less than the size of a record that the message names among
+    // several.
     let bound = if records == 1 || found.is_total() {
         found.number(Field::UncompressedAtLeastBytes)
     } else {
@@ -237,7 +247,8 @@ fn add_sizes(found: &Found, question: &mut Question) {
     } else {
         stated.or(batch)
     };
-    // A sample's bound grows with the length that one record declares, and an average would hide that record.
+    // A sample's bound grows with the length that one record declares, and an average would hide
+    // that record.
     let is_of_one = bound.is_some() && found.is_of_unnamed_record();
     if found.is_total() && !is_of_one || gate == Some(Gate::Codec) {
         question.records = u32::try_from(records).ok().filter(|records| *records > 1);
@@ -261,7 +272,8 @@ fn add_sizes(found: &Found, question: &mut Question) {
         (_, Some(gate)) => fit(size, &|record| record.size_at(gate)),
         (_, None) => fit(batch, &|record| record.uncompressed_bytes),
     };
-    // The size measured at the gate can imply a larger value than a lower bound on the whole batch does.
+    // The size measured at the gate can imply a larger value than a lower bound on the whole batch
+    // does.
     let at_gate = gate.filter(|gate| matches!(gate, Gate::Record | Gate::Estimate | Gate::Value));
     let value = value.max(at_gate.and_then(|gate| fit(size, &|record| record.size_at(gate))));
     question.value_bytes = found.fact_bytes(Fact::Payload).or(value);

@@ -1,7 +1,7 @@
 //! Matches a pasted text against the table, and collects the facts of its most specific error.
 //!
-//! The text is matched without its whitespace, quotes and backslashes, so that it may be wrapped at any column or escaped
-//! for a log. `tests/data/errors` holds the messages of the real clients.
+//! The text is matched without its whitespace, quotes and backslashes, so that it may be wrapped at
+//! any column or escaped for a log. `tests/data/errors` holds the messages of the real clients.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -23,7 +23,8 @@ use sizegate_policy::refusal::{MAX_TEXT_BYTES, MEMORY_LIMIT};
 const MAX_MESSAGE_BYTES: usize = 2048;
 
 labelled! {
-    /// A named capture group in the table's patterns that is not a [`Field`] of a refusal. Those from `Observed` on are flags.
+    /// A named capture group in the table's patterns that is not a [`Field`] of a refusal. Those
+    /// from `Observed` on are flags.
     #[allow(unreachable_pub, reason = "the macro declares it")]
     Fact {
         ClientId = "client_id", Software = "software", Payload = "payload", Encoded = "encoded", Compressed = "compressed",
@@ -62,7 +63,8 @@ pub(super) struct Found {
     pub libraries: Vec<Library>,
     /// The size setting that an unknown sentence names.
     pub setting: Option<String>,
-    /// The sentence's size as a frame's signed length field. It may be negative if the peer speaks another protocol.
+    /// The sentence's size as a frame's signed length field. It may be negative if the peer speaks
+    /// another protocol.
     pub frame_length: Option<i32>,
     fields: Fields,
     facts: HashMap<Fact, String>,
@@ -92,8 +94,9 @@ impl Found {
             && !(self.has(Field::Gate) && self.has(Field::LimitBytes))
     }
 
-    /// Returns whether only the configuration and the cluster's settings can tell what to change: several settings may have
-    /// to, or the fields do not say which setting of a member, or which record of a batch, is at fault.
+    /// Returns whether only the configuration and the cluster's settings can tell what to change:
+    /// several settings may have to, or the fields do not say which setting of a member, or which
+    /// record of a batch, is at fault.
     pub(super) fn needs_plan(&self) -> bool {
         self.has(Field::AlsoGates) || self.notes(Note::Plan) || self.lacks_details()
     }
@@ -104,15 +107,16 @@ impl Found {
             || self.hides_records()
     }
 
-    /// Returns whether the fields of a refused batch of several records say nothing about those records. One of them may be
-    /// much larger than their average.
+    /// Returns whether the fields of a refused batch of several records say nothing about those
+    /// records. One of them may be much larger than their average.
     pub(super) fn hides_records(&self) -> bool {
         let is_described =
             self.has(Field::LargestBytes) || self.notes(Note::Unmeasured) || self.is_unreadable();
         self.has(Field::Gate) && self.is_of_several() && !is_described
     }
 
-    /// Returns whether the batch could not be decoded. No other batch is refused with a size within its limit.
+    /// Returns whether the batch could not be decoded. No other batch is refused with a size within
+    /// its limit.
     pub(super) fn is_unreadable(&self) -> bool {
         let sizes = self.stated_bytes().zip(self.number(Field::LimitBytes));
         let is_within = self.has(Field::Gate) && sizes.is_some_and(|(size, limit)| size <= limit);
@@ -170,7 +174,8 @@ impl Found {
             .or(self.number(Field::AtLeastBytes))
     }
 
-    /// Returns the size that was refused, or its lower bound. A sentence may say only that it exceeds the limit.
+    /// Returns the size that was refused, or its lower bound. A sentence may say only that it
+    /// exceeds the limit.
     pub(super) fn size(&self) -> Option<u64> {
         self.stated_bytes().or(self.bound_from_limit())
     }
@@ -193,12 +198,14 @@ impl Found {
             && !self.is_alone()
     }
 
-    /// Returns whether the sizes are those of several records, none of which is known to be too large.
+    /// Returns whether the sizes are those of several records, none of which is known to be too
+    /// large.
     pub(super) fn is_total(&self) -> bool {
         self.is_of_several() && self.blamed_bytes().is_none()
     }
 
-    /// Returns the size before compression, or a lower bound, if a batch of several records was refused for its total size.
+    /// Returns the size before compression, or a lower bound, if a batch of several records was
+    /// refused for its total size.
     pub(super) fn refused_batch_bytes(&self) -> Option<u64> {
         let is_other = [Fact::Observed, Fact::Diverted, Fact::Offloaded]
             .into_iter()
@@ -223,8 +230,9 @@ impl Found {
         codec.is_some_and(|codec| codec != Codec::None)
     }
 
-    /// Returns whether the message gives only a lower bound on the size of the records. sizegate stops decoding soon after a
-    /// limit, and decodes only the start of a batch that is too large on the wire.
+    /// Returns whether the message gives only a lower bound on the size of the records. sizegate
+    /// stops decoding soon after a limit, and decodes only the start of a batch that is too large
+    /// on the wire.
     pub(super) fn is_inexact(&self) -> bool {
         let is_unmeasured = self.has(Field::BatchBytes)
             && !self.has(Field::UncompressedBytes)
@@ -233,7 +241,8 @@ impl Found {
         self.has(Field::AtLeastBytes) || is_unmeasured || self.is_of_unnamed_record()
     }
 
-    /// Returns whether the broker has refused one of several records for its decompressed size. It does not say which.
+    /// Returns whether the broker has refused one of several records for its decompressed size. It
+    /// does not say which.
     pub(super) fn is_of_unnamed_record(&self) -> bool {
         self.is_total() && self.number(Field::Code) == u64::try_from(INVALID_RECORD).ok()
     }
@@ -244,7 +253,8 @@ impl Found {
             .filter(|software| !software.is_empty())
     }
 
-    /// Identifies the client. The client that sizegate recorded or named takes precedence over hints in the text.
+    /// Identifies the client. The client that sizegate recorded or named takes precedence over
+    /// hints in the text.
     fn identify(&mut self, text: &[u8], libraries: &[Library], given_topic: &str) {
         let client_id = self.fact(Fact::ClientId).unwrap_or_default();
         let software = self.software();
@@ -309,7 +319,8 @@ impl Found {
     }
 }
 
-/// Finds the most specific kind of error in a text, and its largest occurrence. One about `topic` is preferred.
+/// Finds the most specific kind of error in a text, and its largest occurrence. One about `topic`
+/// is preferred.
 pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
     let text = normalise(text).into_bytes();
     let (error, suspects, libraries) = COMPILED.iter().find_map(|(regex, means)| match means {
@@ -378,7 +389,8 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
     Some(found)
 }
 
-/// Returns whether a part of the text lies within an occurrence of a name. Users choose names, so those identify no program.
+/// Returns whether a part of the text lies within an occurrence of a name. Users choose names, so
+/// those identify no program.
 fn is_inside(text: &[u8], part: Range<usize>, name: &str) -> bool {
     let around =
         part.end.saturating_sub(name.len())..part.start.saturating_add(name.len()).min(text.len());
@@ -390,8 +402,8 @@ fn is_inside(text: &[u8], part: Range<usize>, name: &str) -> bool {
     (1..=MAX_TOPIC_NAME_BYTES).contains(&name.len()) && text.get(around).is_some_and(contains)
 }
 
-/// Returns the first name of a size limit, such as `max-message-bytes` or `maxEventSize`. The text has no whitespace, so only
-/// known words can begin a name.
+/// Returns the first name of a size limit, such as `max-message-bytes` or `maxEventSize`. The text
+/// has no whitespace, so only known words can begin a name.
 fn size_setting(text: &[u8]) -> Option<String> {
     const PATTERN: &str = concat!(
         r"((batch|buffer|chunk|event|fetch|message|record|request)[._-])?",
@@ -403,7 +415,8 @@ fn size_setting(text: &[u8]) -> Option<String> {
     Some(String::from_utf8_lossy(name.as_bytes()).into_owned())
 }
 
-/// Returns the length of a message without any later message of sizegate, whose fields are not its own.
+/// Returns the length of a message without any later message of sizegate, whose fields are not its
+/// own.
 fn own_bytes(message: &[u8]) -> usize {
     let next = OWN_START
         .as_ref()
@@ -411,7 +424,8 @@ fn own_bytes(message: &[u8]) -> usize {
     next.map_or(message.len(), |next| next.start())
 }
 
-/// Removes sizegate's messages up to their fields. Their advice names clients and settings, which are no sign of the sender.
+/// Removes sizegate's messages up to their fields. Their advice names clients and settings, which
+/// are no sign of the sender.
 fn without_advice(text: &[u8]) -> Vec<u8> {
     const FIRST_FIELD: &[u8] = b"gate=";
     let mut kept = Vec::new();
@@ -444,7 +458,8 @@ pub(super) fn can_write(client: &str, libraries: &[Library]) -> bool {
         || library_behind(client).is_some_and(|library| libraries.contains(&library))
 }
 
-/// Removes colours, whitespace, escapes and a terminal's frames, and writes JSON members as `key=value`.
+/// Removes colours, whitespace, escapes and a terminal's frames, and writes JSON members as
+/// `key=value`.
 fn normalise(text: &str) -> String {
     static COLOURS: LazyLock<Option<regex::Regex>> =
         LazyLock::new(|| regex::Regex::new(r"(\x1b|\\u001[bB]|\\x1b|\^\[)\[[0-9;]*[mK]").ok());

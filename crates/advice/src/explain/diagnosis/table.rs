@@ -1,8 +1,9 @@
 //! The table of known error messages.
 //!
-//! A pattern ignores case, spaces and quotes. `TOPIC` stands for a topic name and `#` for a number. Each named group is a
-//! field of a refusal, or another [`Fact`](super::reader::Fact). `<size>` and `<limit>` stand for the numbers of the fields
-//! `size_bytes` and `limit_bytes`. The sentences come from the source code of the clients and the broker.
+//! A pattern ignores case, spaces and quotes. `TOPIC` stands for a topic name and `#` for a number.
+//! Each named group is a field of a refusal, or another [`Fact`](super::reader::Fact). `<size>` and
+//! `<limit>` stand for the numbers of the fields `size_bytes` and `limit_bytes`. The sentences come
+//! from the source code of the clients and the broker.
 
 use self::Suspect::{
     Batch, Buffer, Fetch, Fixed, Overfetch, Producer, Program, Refusal, Requests, Response, Sasl,
@@ -45,8 +46,9 @@ pub(super) enum Suspect {
 /// The meaning of a pattern.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Means {
-    /// An error's own sentence: everything that can produce it, and the libraries that use these words if not all do.
-    /// The first matching row decides, and one without suspects is not a size error.
+    /// An error's own sentence: everything that can produce it, and the libraries that use these
+    /// words if not all do. The first matching row decides, and one without suspects is not a size
+    /// error.
     Error(&'static [Suspect], &'static [Library]),
     /// A fact that only the log line of a refusal has.
     Logged,
@@ -55,7 +57,8 @@ pub(super) enum Means {
     Sentence,
     /// The topic of a failed send, anywhere in the text.
     Context,
-    /// A sign of this client, anywhere in the text. It counts only if the client can write the error's sentence.
+    /// A sign of this client, anywhere in the text. It counts only if the client can write the
+    /// error's sentence.
     Client(&'static str),
 }
 
@@ -337,7 +340,8 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"dropping too large message (of size (?<payload>#))?", Error(ANYONE, &[Sarama])),
     (r"Message was too large, server rejected it", Error(ANYONE, SARAMA)),
     (r"(str=|Delivery failed (for message)?:) Broker: Message size too large", Error(SERVER, &[Librdkafka])),
-    // Java prints this sentence only for a server's error, and a log may have other lines before it.
+    // Java prints this sentence only for a server's error, and a log may have other lines before
+    // it.
     (r"RecordTooLargeException .{0,400}? The request included a message larger", Error(&[MESSAGE, OLD_JAVA], &[Java])),
     (r"splitting (batch)? and retrying", Error(&[Batch, MESSAGE, RULE], &[Java, KafkaPython])),
     (
@@ -411,7 +415,8 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"NetworkError: Connection closed|Produce: unexpected EOF|^EOF$|broken pipe|connection reset by peer", Error(CLOSED, &[])),
     // Topics
     (r"Dead-letter publication to (?<topic>TOPIC) failed", Context),
-    // The name ends Connect's sentence, so only the rest of the log line or the exception shows where it ends.
+    // The name ends Connect's sentence, so only the rest of the log line or the exception shows
+    // where it ends.
     (
         concat!(
             r"Could not produce message to dead letter queue\. topic=(?<topic>TOPIC) ([^a-z0-9._-]|$|org\.apache\.kafka\.|",

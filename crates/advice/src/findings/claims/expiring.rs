@@ -1,5 +1,6 @@
-//! Finds tickets whose objects expire by age in topics that keep them for longer, where the rules do not reveal it: the
-//! topic now uses the reference store, or its tickets were issued by another cluster.
+//! Finds tickets whose objects expire by age in topics that keep them for longer, where the rules
+//! do not reveal it: the topic now uses the reference store, or its tickets were issued by another
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,7 +53,8 @@ fn expires(claim: &ClaimCheck, ticket: &Ticket) -> bool {
     !addresses.any(holds)
 }
 
-/// Returns whether a ticket that expires would outlive its object in this topic, although the rules raise no finding.
+/// Returns whether a ticket that expires would outlive its object in this topic, although the rules
+/// raise no finding.
 fn outlives_unnoticed(
     comparison: &Comparison<'_>,
     claim: &ClaimCheck,

@@ -29,7 +29,8 @@ pub fn fallback_names(claim: &ClaimCheck, topic: &str) -> BTreeSet<String> {
     .into()
 }
 
-/// Returns the `claim_check.fallback` settings that decide what happens to a record whose object is lost.
+/// Returns the `claim_check.fallback` settings that decide what happens to a record whose object is
+/// lost.
 fn loss_settings(claim: &ClaimCheck) -> [(&'static str, UnredeemedAction); 2] {
     let fallback = &claim.fallback;
     [
@@ -45,7 +46,8 @@ pub(super) fn fallback_settings(claim: &ClaimCheck) -> Vec<&'static str> {
     to_fallback.map(|(key, _)| key).collect()
 }
 
-/// Reports each missing fallback topic once, with the topics whose consumers a lost record would block.
+/// Reports each missing fallback topic once, with the topics whose consumers a lost record would
+/// block.
 pub(super) fn missing_fallbacks(
     comparison: &Comparison<'_>,
     claim: &ClaimCheck,

@@ -1,4 +1,5 @@
-//! Lists the topics that hold tickets: offloading topics, their fallback topics, family members and trusted copies.
+//! Lists the topics that hold tickets: offloading topics, their fallback topics, family members and
+//! trusted copies.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -42,18 +43,20 @@ impl HolderRole {
 /// A topic that holds tickets.
 #[derive(Debug, Clone)]
 pub struct TicketHolder<'a> {
-    /// The topic whose values the tickets refer to. For a copy whose origin is not in this cluster, this is the copy.
+    /// The topic whose values the tickets refer to. For a copy whose origin is not in this cluster,
+    /// this is the copy.
     pub topic: &'a str,
     /// The topic that stores the tickets.
     pub holder: Arc<str>,
     /// The relation of `holder` to `topic`.
     pub role: HolderRole,
-    /// The lifetime of the tickets' objects. It is assumed to be by age unless the rules or the retention of `topic` say
-    /// otherwise.
+    /// The lifetime of the tickets' objects. It is assumed to be by age unless the rules or the
+    /// retention of `topic` say otherwise.
     pub lifetime: Lifetime,
     /// The settings of `holder`.
     pub facts: &'a TopicFacts,
-    /// The object retention that those settings require with lifetime by age; `None` if they could not be read.
+    /// The object retention that those settings require with lifetime by age; `None` if they could
+    /// not be read.
     pub need: Option<RetentionRequirement>,
 }
 
@@ -63,16 +66,17 @@ impl TicketHolder<'_> {
         self.facts.settings.is_compacted()
     }
 
-    /// Returns whether the objects live as long as their tickets, so that any retention is safe. A fallback topic must
-    /// still not be compacted.
+    /// Returns whether the objects live as long as their tickets, so that any retention is safe. A
+    /// fallback topic must still not be compacted.
     pub fn is_kept_by_reference(&self) -> bool {
         self.lifetime == Lifetime::Reference
             && !(self.role == HolderRole::Fallback && self.is_compacted())
     }
 
-    /// Returns whether the topic's retention is irrelevant to the objects. That holds for a fallback topic with either lifetime,
-    /// because its records wait for a repair. A record can then outlive its erasure marker, after which its value counts as
-    /// missing. The topic must still not be compacted.
+    /// Returns whether the topic's retention is irrelevant to the objects. That holds for a
+    /// fallback topic with either lifetime, because its records wait for a repair. A record can
+    /// then outlive its erasure marker, after which its value counts as missing. The topic must
+    /// still not be compacted.
     pub fn allows_any_retention(&self) -> bool {
         match self.role {
             HolderRole::Fallback => !self.is_compacted(),
@@ -80,7 +84,8 @@ impl TicketHolder<'_> {
         }
     }
 
-    /// Returns whether the topic allows any retention, or every object outlives its tickets with at least a day's margin.
+    /// Returns whether the topic allows any retention, or every object outlives its tickets with at
+    /// least a day's margin.
     pub fn is_covered(&self) -> bool {
         let is_enough = self
             .need
@@ -100,7 +105,8 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns the settings of the rule that offloads a topic or, with `action: redeem`, only redeems it.
+/// Returns the settings of the rule that offloads a topic or, with `action: redeem`, only redeems
+/// it.
 pub fn redeem_settings<'a>(comparison: &'a Comparison<'_>, topic: &str) -> Option<&'a Offload> {
     let policy = &comparison.policy;
     policy.may_offload(topic).or_else(|| {
@@ -125,8 +131,8 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<TicketH
         return Vec::new();
     };
     let policy = &comparison.policy;
-    // Treat unknown settings as absent. They would select the reference store, but a replica that has read them may have
-    // issued tickets with lifetime by age.
+    // Treat unknown settings as absent. They would select the reference store, but a replica that
+    // has read them may have issued tickets with lifetime by age.
     let known = |name: &str| match comparison.topic(name).map(|topic| &topic.settings) {
         Some(known @ SettingsLookup::Known(_)) => known.clone(),
         _ => SettingsLookup::Absent,
@@ -167,7 +173,8 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<TicketH
             holders.extend(hold(topic, &copy, HolderRole::Copy));
         }
     }
-    // The remaining copies have no rule, and their origin is another cluster or a topic that is gone.
+    // The remaining copies have no rule, and their origin is another cluster or a topic that is
+    // gone.
     let listed: HashSet<Arc<str>> = holders
         .iter()
         .map(|held| Arc::clone(&held.holder))
@@ -182,7 +189,8 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<TicketH
     holders
 }
 
-/// Returns whether `trusted_origins` covers a topic. A broad pattern may also match topics that mirrors do not copy.
+/// Returns whether `trusted_origins` covers a topic. A broad pattern may also match topics that
+/// mirrors do not copy.
 pub(super) fn is_trusted_copy(
     comparison: &Comparison<'_>,
     claim: &ClaimCheck,
@@ -199,7 +207,8 @@ pub(super) fn is_trusted_copy(
             .is_none_or(|owner| owner == InternalTopicOwner::Streams)
 }
 
-/// Returns whether some consumers receive tickets. They may include the ones that write retries and dead letters.
+/// Returns whether some consumers receive tickets. They may include the ones that write retries and
+/// dead letters.
 fn gets_tickets(offload: &Offload) -> bool {
     offload.redeem != Redeem::All
 }

@@ -1,4 +1,5 @@
-//! Finds tickets that cannot be redeemed because `claim_check` or a key was removed, or because a key's secret changed.
+//! Finds tickets that cannot be redeemed because `claim_check` or a key was removed, or because a
+//! key's secret changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -98,8 +99,8 @@ pub fn find_in_tickets<'a>(tickets: impl Iterator<Item = &'a SeenTicket>) -> Vec
     findings.collect()
 }
 
-/// Reports the keys that are no longer configured although, by the store's markers, their tickets may still exist.
-/// `marked` lists the topics that have held tickets.
+/// Reports the keys that are no longer configured although, by the store's markers, their tickets
+/// may still exist. `marked` lists the topics that have held tickets.
 pub fn find_in_markers(
     comparison: &Comparison<'_>,
     keys: &Keys,
@@ -122,7 +123,8 @@ pub fn find_in_markers(
     longest.map_or_default(|longest| retired_keys(keys, used, longest, now))
 }
 
-/// Like [`find_in_markers`], for the markers of the reference store. Its objects live as long as their tickets.
+/// Like [`find_in_markers`], for the markers of the reference store. Its objects live as long as
+/// their tickets.
 pub fn find_in_reference_markers(
     comparison: &Comparison<'_>,
     keys: &Keys,
@@ -138,7 +140,8 @@ pub fn find_in_reference_markers(
     longest.map_or_default(|longest| retired_keys(keys, used, longest, now))
 }
 
-/// Reports the used keys that are missing or changed, if tickets that stay for `longest` may still need them.
+/// Reports the used keys that are missing or changed, if tickets that stay for `longest` may still
+/// need them.
 fn retired_keys(
     keys: &Keys,
     used: &[UsedKey],
@@ -179,8 +182,8 @@ fn retired_keys(
     findings.collect()
 }
 
-/// Returns how long a ticket can stay in each of `held`, of the marked topics and of their fallback topics. The time is
-/// `None` if it is unknown.
+/// Returns how long a ticket can stay in each of `held`, of the marked topics and of their fallback
+/// topics. The time is `None` if it is unknown.
 fn ticket_ages<'a>(
     comparison: &'a Comparison<'a>,
     marked: &'a BTreeSet<String>,

@@ -1,5 +1,5 @@
-//! Checks that a side topic is as available and as durable as its origins. A batch waits for its copies, so a side topic
-//! that is down blocks the good records too.
+//! Checks that a side topic is as available and as durable as its origins. A batch waits for its
+//! copies, so a side topic that is down blocks the good records too.
 
 use sizegate_protocol::text::counted;
 

@@ -26,7 +26,8 @@ fn uses_append_time(topic: &TopicFacts) -> Option<bool> {
     Some(topic.uses_append_time()?.value())
 }
 
-/// Returns the settings with which a new side topic keeps each copy for the retention of its origins, whatever its timestamp.
+/// Returns the settings with which a new side topic keeps each copy for the retention of its
+/// origins, whatever its timestamp.
 pub(super) fn for_new_topic(origins: &[&TopicFacts]) -> Vec<(&'static str, String)> {
     let retention = longest(origins).and_then(|origin| origin.retention_ms());
     let mut settings = Vec::from_iter(retention.map(|ms| (RETENTION_MS, ms.value().to_string())));

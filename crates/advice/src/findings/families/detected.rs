@@ -1,4 +1,5 @@
-//! Reports a family that is only detected by its names in one short finding, because nobody has asked for its alignment.
+//! Reports a family that is only detected by its names in one short finding, because nobody has
+//! asked for its alignment.
 
 use sizegate_config::families::{Family, Member};
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, ESTIMATE_SURPLUS_BYTES};
@@ -52,7 +53,8 @@ pub(super) fn shortened(
     }
 }
 
-/// Returns the largest record that fits a member and its producer, if the member lacks nothing but the headroom.
+/// Returns the largest record that fits a member and its producer, if the member lacks nothing but
+/// the headroom.
 fn record_bytes(comparison: &Comparison<'_>, family: &Family, member: &Member) -> Option<u64> {
     let main = &*family.main;
     let topic = &*member.topic;

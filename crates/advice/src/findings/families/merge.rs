@@ -7,8 +7,8 @@ use sizegate_protocol::vocabulary::FindingRule;
 
 use crate::findings::causes::Occurrence;
 
-/// Returns the most serious problem, extended with the others. Problems that an `ignore` entry accepts stay separate, so
-/// that the entry hides nothing else.
+/// Returns the most serious problem, extended with the others. Problems that an `ignore` entry
+/// accepts stay separate, so that the entry hides nothing else.
 pub(super) fn into_one(mut problems: Vec<Occurrence>, ignore: &[Ignore]) -> Vec<Occurrence> {
     problems.sort_by_key(|problem| (problem.severity, problem.rule));
     let mut by_entry: BTreeMap<_, Vec<Occurrence>> = BTreeMap::new();

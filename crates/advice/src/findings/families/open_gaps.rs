@@ -34,8 +34,8 @@ pub(super) fn find(
     found
 }
 
-/// Reports the gates at which a member accepts the dead letters of new records, but not those of older, larger ones,
-/// because its family is not declared.
+/// Reports the gates at which a member accepts the dead letters of new records, but not those of
+/// older, larger ones, because its family is not declared.
 pub(super) fn find_too_small_for_older_records(
     comparison: &Comparison<'_>,
     family: &Family,
@@ -293,8 +293,8 @@ fn fix_unlimited(comparison: &Comparison<'_>, family: &Family, member: &Member, 
     )
 }
 
-/// Reports a member whose producer's `max.request.size` is too small. That setting is not visible from here, so its
-/// default is assumed unless the configuration gives a value.
+/// Reports a member whose producer's `max.request.size` is too small. That setting is not visible
+/// from here, so its default is assumed unless the configuration gives a value.
 fn writer_too_small(
     comparison: &Comparison<'_>,
     family: &Family,

@@ -1,7 +1,7 @@
 //! Finds members that are too small for uncompressed records.
 //!
-//! Dead letters come from a different producer, which rarely compresses. Only a limit on the main topic's uncompressed records
-//! protects against that.
+//! Dead letters come from a different producer, which rarely compresses. Only a limit on the main
+//! topic's uncompressed records protects against that.
 
 use sizegate_config::families::{Family, Member};
 use sizegate_protocol::batch::BATCH_HEADER_BYTES;
@@ -16,7 +16,8 @@ use sizegate_policy::families::MemberRecords;
 const COMPRESS: &str = "compression.type in the producer that writes the retries and dead letters";
 const ACKNOWLEDGE: &str = "and acknowledge this finding with `ignore`";
 
-/// Reports each member that a record may not fit. All get the same advice, which suits the smallest of them.
+/// Reports each member that a record may not fit. All get the same advice, which suits the smallest
+/// of them.
 pub(super) fn find(comparison: &Comparison<'_>, family: &Family) -> Vec<Occurrence> {
     let is_uncompressed = comparison
         .topic(&family.main)

@@ -77,7 +77,8 @@ fn the_fix_for_one_cause_has_the_right_command_for_each_topic() {
     assert_eq!(Vec::from_iter(commands), ["a.oversized", "b.oversized"]);
 }
 
-/// Returns a cluster with `count` numbered sets of topics. A set has one topic for each suffix, such as `t000` and `t000-dlt`.
+/// Returns a cluster with `count` numbered sets of topics. A set has one topic for each suffix,
+/// such as `t000` and `t000-dlt`.
 fn numbered(
     count: usize,
     suffixes: &[&str],
@@ -170,8 +171,8 @@ fn more_topics_with_the_same_problems_add_no_finding() {
                     topic
                 });
                 let mut found = find(&Comparison::new(&config(yaml), &facts).unwrap());
-                // Ignore the findings about configured names that match no topic, because their number does not grow with
-                // `count`.
+                // Ignore the findings about configured names that match no topic, because their
+                // number does not grow with `count`.
                 found.retain(|finding| {
                     finding
                         .values
@@ -255,8 +256,9 @@ fn detected_families_with_default_limits_get_one_short_finding_whose_fix_or_igno
         format!("rules: [{{name: r, topics: [t000, t001], limits: {{record_bytes: {bytes}}}}}]")
     };
     assert_eq!(open(&limited(982_962)), []);
-    // At this size, Java's estimate is 76 bytes larger than the record. This is therefore the smallest record limit for
-    // which the estimate plus the headroom exceeds the default `max.request.size`.
+    // At this size, Java's estimate is 76 bytes larger than the record. This is therefore the
+    // smallest record limit for which the estimate plus the headroom exceeds the default
+    // `max.request.size`.
     assert_ne!(open(&limited(1_048_576 - 65_536 - 76 + 1)), []);
     assert!(open("ignore: [{finding: family_member_too_small, reason: Unused.}]").is_empty());
 }

@@ -1,4 +1,5 @@
-//! Tests that no finding advises a batch limit below a full batch, or a size limit of a member's own.
+//! Tests that no finding advises a batch limit below a full batch, or a size limit of a member's
+//! own.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! Tests that the diagnosis prefers an error message's details about the client and the batch to its own assumptions. Also
-//! tests that the advice suits the identified client.
+//! Tests that the diagnosis prefers an error message's details about the client and the batch to
+//! its own assumptions. Also tests that the advice suits the identified client.
 
 use sizegate_advice::explain::{Diagnosis, Question, diagnose};
 
@@ -122,8 +122,9 @@ fn a_shipper_is_advised_to_divert_first_except_on_an_internal_topic() {
     }
 }
 
-/// The advice must avoid settings that prevent a program from starting. The OpenTelemetry Collector rejects a
-/// `max_broker_write_bytes` below 100 MiB, and franz-go rejects a write limit below its batch limit.
+/// The advice must avoid settings that prevent a program from starting. The OpenTelemetry Collector
+/// rejects a `max_broker_write_bytes` below 100 MiB, and franz-go rejects a write limit below its
+/// batch limit.
 #[test]
 fn advice_on_smaller_requests_lets_each_program_start() {
     let advice = |client: &str, limit_bytes: u64| {

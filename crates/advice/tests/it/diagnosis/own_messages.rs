@@ -27,8 +27,8 @@ fn limit(gate: Gate, source: LimitSource, member_limit: Option<MemberLimit>) -> 
     }
 }
 
-/// Returns the refusal of an uncompressed batch whose records have the sizes in `records`. `size` is the size measured at
-/// the gate. A per-record gate blames the first record.
+/// Returns the refusal of an uncompressed batch whose records have the sizes in `records`. `size`
+/// is the size measured at the gate. A per-record gate blames the first record.
 fn refusal(
     enforcement: Enforcement,
     limit: Limit,
@@ -212,7 +212,8 @@ fn a_request_of_small_batches_needs_smaller_requests() {
     assert_eq!(diagnosed(&text).question.value_bytes, None);
 }
 
-/// Returns the first capture group of each match in the source files at `path`. Multi-line string literals are joined first.
+/// Returns the first capture group of each match in the source files at `path`. Multi-line string
+/// literals are joined first.
 fn literals(path: &Path, pattern: &Regex) -> Vec<String> {
     if let Ok(entries) = std::fs::read_dir(path) {
         return entries

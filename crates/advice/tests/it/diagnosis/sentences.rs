@@ -1,5 +1,5 @@
-//! Tests the diagnosis of error messages that were copied from the source code of clients, log shippers and brokers. The
-//! sizes in the messages are invented.
+//! Tests the diagnosis of error messages that were copied from the source code of clients, log
+//! shippers and brokers. The sizes in the messages are invented.
 
 use sizegate_advice::explain::{Question, diagnose};
 
@@ -11,8 +11,8 @@ const FETCH: &str =
 const CODE_10: &str =
     "The request included a message larger than the max message size the server will accept.";
 
-/// The test cases. Each has an error message, the responsible party (empty if several are possible), text that the
-/// diagnosis must contain, and text that it must not contain.
+/// The test cases. Each has an error message, the responsible party (empty if several are
+/// possible), text that the diagnosis must contain, and text that it must not contain.
 #[rustfmt::skip]
 const CASES: &[(&str, &str, &str, &str)] = &[
     ("$JAVA at io.confluent.kafka.serializers.Send.run rdkafka", "client", "max.request.size=2359296", "message.max.bytes"),

@@ -1,5 +1,6 @@
-//! Tests the advice for producers that use one setting as both their maximum record size and their batch size. Raising that
-//! setting makes their batches larger, so every limit on a batch must be raised too.
+//! Tests the advice for producers that use one setting as both their maximum record size and their
+//! batch size. Raising that setting makes their batches larger, so every limit on a batch must be
+//! raised too.
 
 use sizegate_advice::explain::{Answer, Question, diagnose};
 
@@ -106,7 +107,8 @@ fn no_later_check_refuses_only_if_the_full_batch_fits_to_the_byte() {
         )
     };
     let producer_bytes = value(&explain(MIB), "producer", "");
-    // A record with a one-byte value takes at most ten bytes, so a full batch is within ten bytes of the producer's limit.
+    // A record with a one-byte value takes at most ten bytes, so a full batch is within ten bytes
+    // of the producer's limit.
     for (bytes, fits) in [(producer_bytes - 11, false), (producer_bytes, true)] {
         let answer = explain(bytes);
         assert_eq!(answer.verdict.contains(NO_LATER_CHECK), fits, "{answer:?}");
@@ -169,7 +171,8 @@ fn members_rise_before_their_main_topic() {
 fn the_topics_limits_stay_where_sizegate_divides_the_batches() {
     let yaml = "rules: [{name: logs, topics: [orders], limits: {record_bytes: 256KiB, uncompressed_bytes: 1MiB}, action: divert, \
                 divert: {placeholder: '{}'}}]";
-    // sizegate cannot divide an idempotent producer's batches. Of these clients, only franz-go is idempotent by default.
+    // sizegate cannot divide an idempotent producer's batches. Of these clients, only franz-go is
+    // idempotent by default.
     for client in SIZING {
         let main = super::safety::with_cleanup("orders", "delete");
         let topics = vec![main, own("orders.oversized", 32 * MIB)];

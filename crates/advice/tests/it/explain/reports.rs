@@ -8,7 +8,8 @@ use sizegate_protocol::vocabulary::{Codec, CompressionType};
 use super::{MIB, answered, ask, own, topic, with};
 
 struct Case {
-    /// A description of the reported problem, with its source if known. It appears in failure messages.
+    /// A description of the reported problem, with its source if known. It appears in failure
+    /// messages.
     report: &'static str,
     yaml: &'static str,
     topics: Vec<TopicFacts>,
@@ -158,7 +159,8 @@ fn cases() -> Vec<Case> {
                 "The client refuses it first",
                 "batches of small records that these checks would refuse",
             ],
-            // The topic and the brokers must accept the batches of small records that the raised limit allows.
+            // The topic and the brokers must accept the batches of small records that the raised
+            // limit allows.
             triage: [Change, Change, Change, Fine, Look],
             words: &[
                 "The request included a message",

@@ -1,5 +1,5 @@
-//! Tests that the safest remedy comes first. Also tests that `explain` never advises a change that the client program would
-//! revert or make ineffective.
+//! Tests that the safest remedy comes first. Also tests that `explain` never advises a change that
+//! the client program would revert or make ineffective.
 
 use sizegate_advice::explain::Question;
 use sizegate_policy::facts::TopicFacts;
@@ -90,8 +90,8 @@ fn a_mirrored_topic_is_raised_after_its_source() {
     );
 }
 
-/// A chunk grows when Fluentd converts it to JSON. If each line has twelve short fields, a chunk of 700,000 bytes still
-/// fits Kafka's default limit, but a chunk of 943,730 bytes does not.
+/// A chunk grows when Fluentd converts it to JSON. If each line has twelve short fields, a chunk of
+/// 700,000 bytes still fits Kafka's default limit, but a chunk of 943,730 bytes does not.
 #[test]
 fn fluentds_chunks_get_room_to_grow() {
     let question = with(sent_by("fluentd", 300), |question| {

@@ -1,8 +1,8 @@
-//! Finds AWS credentials, in the order of AWS's SDKs: environment variables, web identity, the shared files, container
-//! credentials and instance metadata.
+//! Finds AWS credentials, in the order of AWS's SDKs: environment variables, web identity, the
+//! shared files, container credentials and instance metadata.
 //!
-//! Invariant: the first source that is configured decides. If it fails, no later one is tried, because that one would log
-//! in as another principal.
+//! Invariant: the first source that is configured decides. If it fails, no later one is tried,
+//! because that one would log in as another principal.
 
 mod profile;
 mod services;
@@ -49,7 +49,8 @@ impl FromIterator<(String, String)> for Environment {
     }
 }
 
-/// Returns the current credentials. Nothing is cached, so rotated files take effect with the next token.
+/// Returns the current credentials. Nothing is cached, so rotated files take effect with the next
+/// token.
 pub(super) async fn load(
     env: &Environment,
     region: &str,

@@ -15,7 +15,8 @@ use super::token::{InvalidToken, Token, TokenError};
 /// Sends one token request.
 pub(super) async fn request_token(client: &ClientCredentials) -> Result<Token, TokenError> {
     let secret = client.client_secret.expose();
-    // Kafka does not URL-encode the id and the secret by default, and some servers do not decode them.
+    // Kafka does not URL-encode the id and the secret by default, and some servers do not decode
+    // them.
     let basic = STANDARD.encode(if client.urlencode {
         format!(
             "{}:{}",
@@ -65,7 +66,8 @@ fn token_from(body: &Value, url: &str) -> Result<Token, TokenError> {
              cluster.admin.sasl.oauth.token_endpoint"
         )));
     };
-    // Microsoft Entra's first endpoint version sends the number as a string. Some servers send 0 for "never".
+    // Microsoft Entra's first endpoint version sends the number as a string. Some servers send 0
+    // for "never".
     let seconds = body.get("expires_in").and_then(Value::as_f64);
     let seconds = seconds.or_else(|| text("expires_in")?.parse().ok());
     let expires_in = seconds

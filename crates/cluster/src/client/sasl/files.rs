@@ -10,10 +10,12 @@ use super::token::{InvalidToken, Token, TokenError};
 /// The bound stops a path such as `/dev/urandom` from exhausting memory.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Reads `cluster.admin.sasl.token_file`. A byte order mark and surrounding whitespace are not part of the token.
+/// Reads `cluster.admin.sasl.token_file`. A byte order mark and surrounding whitespace are not part
+/// of the token.
 pub(super) async fn read_token(path: &Path) -> Result<Token, TokenError> {
     const KEY: &str = "cluster.admin.sasl.token_file";
-    // The path is left out of this message, because it may be a token that was written in place of a file's name.
+    // The path is left out of this message, because it may be a token that was written in place of
+    // a file's name.
     let text = read_text(path)
         .await
         .map_err(|error| TokenError::permanent(format!("cannot read {KEY}: {error}")))?;

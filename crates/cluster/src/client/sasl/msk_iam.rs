@@ -1,4 +1,5 @@
-//! Creates the token of Amazon MSK's IAM access control: a URL that is presigned with AWS Signature Version 4.
+//! Creates the token of Amazon MSK's IAM access control: a URL that is presigned with AWS Signature
+//! Version 4.
 
 use std::time::{Duration, SystemTime};
 
@@ -19,8 +20,8 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SERVICE: &str = "kafka-cluster";
 /// The lifetime that AWS's own signers request.
 const LIFETIME: Duration = Duration::from_mins(15);
-/// The renewal interval with temporary credentials. The token expires with them, and AWS replaces them at least five
-/// minutes before that.
+/// The renewal interval with temporary credentials. The token expires with them, and AWS replaces
+/// them at least five minutes before that.
 const TEMPORARY_CREDENTIALS_DELAY: Duration = Duration::from_mins(4);
 const USER_AGENT: &str = concat!("sizegate/", env!("CARGO_PKG_VERSION"));
 
@@ -83,7 +84,8 @@ fn presign(credential: &AwsCredential, region: &str, now: SystemTime) -> (String
 mod tests {
     use super::*;
 
-    /// The expected signatures come from aws-msk-iam-sasl-signer-python 1.0.2 (`tests/oauth/msk/sign.py`).
+    /// The expected signatures come from aws-msk-iam-sasl-signer-python 1.0.2
+    /// (`tests/oauth/msk/sign.py`).
     #[test]
     fn the_signature_equals_that_of_the_aws_signer() {
         let now = humantime::parse_rfc3339("2026-01-02T03:04:05Z").unwrap();

@@ -12,10 +12,12 @@ use super::token_cache::config_key;
 /// The client's answer to an error message, after which the server ends the exchange.
 pub(super) const ERROR_ACKNOWLEDGEMENT: &str = "\x01";
 
-/// The remaining lifetime below which a refusal is attributed to expiry. A JWT's times are whole seconds.
+/// The remaining lifetime below which a refusal is attributed to expiry. A JWT's times are whole
+/// seconds.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 
-/// Returns the client's first message: no authorization identity, the token, then the extensions (KIP-342).
+/// Returns the client's first message: no authorization identity, the token, then the extensions
+/// (KIP-342).
 pub(super) fn initial_message(bearer: &Bearer, token: &Token) -> String {
     let extension = |(name, value): &(String, String)| format!("{name}={value}\x01");
     let extensions: String = bearer.extensions.iter().map(extension).collect();

@@ -1,8 +1,10 @@
-//! Makes a server's error text safe to log: one bounded line without the secrets that the server was sent.
+//! Makes a server's error text safe to log: one bounded line without the secrets that the server
+//! was sent.
 
 use super::percent;
 
-/// A word is hidden if it shares this many consecutive bytes with a secret, because servers also quote parts of secrets.
+/// A word is hidden if it shares this many consecutive bytes with a secret, because servers also
+/// quote parts of secrets.
 const SHARED_BYTES: usize = 8;
 /// A longer word may be a token that sizegate does not know.
 const MAX_WORD_BYTES: usize = 100;

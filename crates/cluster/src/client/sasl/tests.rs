@@ -1,4 +1,5 @@
-//! Tests of the token sources against scripted HTTP servers on loopback. `tests/e2e` tests them against real servers.
+//! Tests of the token sources against scripted HTTP servers on loopback. `tests/e2e` tests them
+//! against real servers.
 
 mod aws;
 mod oauth;
@@ -15,8 +16,8 @@ struct Server {
 }
 
 impl Server {
-    /// Starts a server that answers with the status and body that `script` returns. The script receives each request and
-    /// its zero-based index.
+    /// Starts a server that answers with the status and body that `script` returns. The script
+    /// receives each request and its zero-based index.
     async fn start(script: impl Fn(&str, usize) -> (u16, String) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());

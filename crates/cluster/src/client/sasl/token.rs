@@ -8,14 +8,18 @@ use sizegate_config::Secret;
 use sizegate_net::deadline_in;
 use tokio::time::Instant;
 
-/// The maximum size of a token. Brokers accept a SASL message of 512 KiB by default, and JWTs take a few KiB.
+/// The maximum size of a token. Brokers accept a SASL message of 512 KiB by default, and JWTs take
+/// a few KiB.
 pub(super) const MAX_TOKEN_BYTES: usize = 64 << 10;
 
-/// The fraction of its lifetime after which a token is renewed (Kafka's `sasl.login.refresh.window.factor`).
+/// The fraction of its lifetime after which a token is renewed (Kafka's
+/// `sasl.login.refresh.window.factor`).
 const RENEW_AFTER: f64 = 0.8;
-/// The time before its expiry by which a long-lived token is renewed (`sasl.login.refresh.buffer.seconds`).
+/// The time before its expiry by which a long-lived token is renewed
+/// (`sasl.login.refresh.buffer.seconds`).
 const RENEWAL_BUFFER: Duration = Duration::from_mins(5);
-/// The shortest renewal delay to which [`RENEWAL_BUFFER`] applies (`sasl.login.refresh.min.period.seconds`).
+/// The shortest renewal delay to which [`RENEWAL_BUFFER`] applies
+/// (`sasl.login.refresh.min.period.seconds`).
 const MIN_BUFFERED_DELAY: Duration = Duration::from_mins(1);
 /// The renewal interval of a token whose lifetime is unknown.
 const UNKNOWN_LIFETIME_DELAY: Duration = Duration::from_mins(5);
@@ -42,7 +46,8 @@ pub(super) struct TokenError {
     pub(super) is_transient: bool,
 }
 
-/// The reason why a text cannot be used as a token. It completes a sentence whose subject is the token.
+/// The reason why a text cannot be used as a token. It completes a sentence whose subject is the
+/// token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InvalidToken {
     #[error("is empty")]
@@ -72,7 +77,8 @@ impl TokenError {
 }
 
 impl Token {
-    /// Validates a token. It expires at its `exp` claim if it is a JWT, or after `expires_in` if that is earlier.
+    /// Validates a token. It expires at its `exp` claim if it is a JWT, or after `expires_in` if
+    /// that is earlier.
     pub(super) fn new(value: &str, expires_in: Option<Duration>) -> Result<Self, InvalidToken> {
         if value.is_empty() {
             return Err(InvalidToken::Empty);

@@ -1,8 +1,8 @@
 //! Shares one token among all connections of the process, and renews it before it expires.
 //!
 //! Invariants:
-//! * One task per source requests tokens, so logins cause no requests of their own, and a login that times out does not
-//!   cancel a request.
+//! * One task per source requests tokens, so logins cause no requests of their own, and a login
+//!   that times out does not cancel a request.
 //! * A failure never discards a token that is still valid.
 
 use std::sync::Arc;
@@ -19,17 +19,21 @@ use tokio::time::{Instant, timeout_at};
 use super::token::{Token, TokenError};
 use super::{client_credentials, files, msk_iam};
 
-/// The delays after transient failures (Kafka's `sasl.login.retry.backoff.ms` and `sasl.login.retry.backoff.max.ms`).
+/// The delays after transient failures (Kafka's `sasl.login.retry.backoff.ms` and
+/// `sasl.login.retry.backoff.max.ms`).
 const TRANSIENT_BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-/// The delays after other failures. They are longer, because servers lock out clients that keep sending a wrong secret.
+/// The delays after other failures. They are longer, because servers lock out clients that keep
+/// sending a wrong secret.
 const PERMANENT_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_mins(1));
 /// The time for which transient failures are retried before they are reported.
 const QUIET_RETRY_TIME: Duration = Duration::from_secs(2);
-/// The age below which a token that a broker refused is not replaced. Its successor would probably be refused too.
+/// The age below which a token that a broker refused is not replaced. Its successor would probably
+/// be refused too.
 const MIN_REFUSED_TOKEN_AGE: Duration = Duration::from_secs(30);
 
-/// The caches of this process. A reload changes only a source's secret, so there is one for each configuration.
+/// The caches of this process. A reload changes only a source's secret, so there is one for each
+/// configuration.
 static CACHES: Mutex<Vec<Arc<TokenCache>>> = Mutex::new(Vec::new());
 
 /// The current token of one source.
@@ -37,7 +41,8 @@ pub(super) struct TokenCache {
     source: ArcSwap<TokenSource>,
     state: watch::Sender<State>,
     renew_now: Notify,
-    /// Held by the renewal task. The task ends with its runtime, and the next login then starts another.
+    /// Held by the renewal task. The task ends with its runtime, and the next login then starts
+    /// another.
     renewal: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -78,8 +83,8 @@ impl TokenCache {
         cache
     }
 
-    /// Applies a reloaded source. A changed secret is tried at once, so that a mistake is reported while the current
-    /// token is still valid.
+    /// Applies a reloaded source. A changed secret is tried at once, so that a mistake is reported
+    /// while the current token is still valid.
     pub(super) fn reload(source: &TokenSource) {
         let cache = Self::of(source);
         if *cache.source.swap(Arc::new(source.clone())) != *source {
@@ -166,8 +171,8 @@ impl TokenCache {
         }
     }
 
-    /// Stores the result of an attempt. A failure is logged here only if a valid token hides it from logins, which
-    /// otherwise report it.
+    /// Stores the result of an attempt. A failure is logged here only if a valid token hides it
+    /// from logins, which otherwise report it.
     fn record(&self, result: Result<Token, TokenError>) {
         self.state.send_modify(|state| match result {
             Ok(token) => {

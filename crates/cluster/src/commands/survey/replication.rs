@@ -16,7 +16,8 @@ use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
 const MIN_IN_SYNC_REPLICAS: &str = "min.insync.replicas";
 
 impl Cluster {
-    /// Returns the replication of those of `topics` whose partitions are visible. Works without [`Cluster::run`].
+    /// Returns the replication of those of `topics` whose partitions are visible. Works without
+    /// [`Cluster::run`].
     ///
     /// # Errors
     /// No broker responded, or the connection failed.

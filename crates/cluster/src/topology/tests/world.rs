@@ -63,7 +63,8 @@ impl World {
         self.changes > 0
     }
 
-    /// Returns the site and the broker that answer at an address. A host may have a prefix, such as `x.`.
+    /// Returns the site and the broker that answer at an address. A host may have a prefix, such as
+    /// `x.`.
     pub(super) fn resolve(&self, address: &HostPort) -> Option<(&Site, usize)> {
         let host = address.host.rsplit('.').next().unwrap();
         let by_name = (host == NAME).then(|| {

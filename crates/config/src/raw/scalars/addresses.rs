@@ -10,7 +10,8 @@ use url::Url;
 use super::Scalar;
 use crate::types::HostPort;
 
-/// An address to listen on. Port 0 (any port) is rejected, because clients could not know which one was chosen.
+/// An address to listen on. Port 0 (any port) is rejected, because clients could not know which one
+/// was chosen.
 impl Scalar for SocketAddr {
     fn allowed() -> String {
         "an IP address and a port, such as `127.0.0.1:19092`, `0.0.0.0:19092` or `[::]:19092`"
@@ -86,7 +87,8 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// An entry of `bootstrap_servers`. Like Kafka's clients, it accepts a security protocol in front of the address.
+/// An entry of `bootstrap_servers`. Like Kafka's clients, it accepts a security protocol in front
+/// of the address.
 #[derive(Debug, Clone)]
 pub(crate) struct BootstrapServer {
     pub(crate) protocol: Option<&'static str>,

@@ -39,7 +39,8 @@ impl<const MIN: u64, const MAX: u64> Scalar for Size<MIN, MAX> {
     }
 }
 
-/// Returns the bytes of `unit`, with which `text` ends. Kubernetes' `Ki`, `Mi` and `Gi` are accepted too.
+/// Returns the bytes of `unit`, with which `text` ends. Kubernetes' `Ki`, `Mi` and `Gi` are
+/// accepted too.
 fn size_unit(unit: &str, text: &str) -> Result<u64, String> {
     let find = |unit: &str| {
         let mut units = SIZE_UNITS.iter();
@@ -62,7 +63,8 @@ fn size_unit(unit: &str, text: &str) -> Result<u64, String> {
 
 /// A duration between `MIN_MS` milliseconds and one year.
 ///
-/// `humantime` does not fit: it reads `1M` as a month and `1 0s` as ten seconds, and refuses `0.333h`.
+/// `humantime` does not fit: it reads `1M` as a month and `1 0s` as ten seconds, and refuses
+/// `0.333h`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Interval<const MIN_MS: u64>(pub(crate) Duration);
 
@@ -123,7 +125,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     argument::<Interval<0>>(text).map(|interval| interval.0)
 }
 
-/// Parses a non-zero size on the command line, in the syntax of the configuration file. Returns bytes.
+/// Parses a non-zero size on the command line, in the syntax of the configuration file. Returns
+/// bytes.
 pub fn parse_size(text: &str) -> Result<u64, String> {
     argument::<Size<1>>(&plain_size(text)).map(|size| size.0)
 }
@@ -133,7 +136,8 @@ pub fn parse_size_or_zero(text: &str) -> Result<u64, String> {
     argument::<Size<0>>(&plain_size(text)).map(|size| size.0)
 }
 
-/// Converts a byte count in the format of sizegate's messages, such as `200,000 bytes`, to plain digits.
+/// Converts a byte count in the format of sizegate's messages, such as `200,000 bytes`, to plain
+/// digits.
 fn plain_size(text: &str) -> String {
     let number = text.trim_end_matches(char::is_alphabetic);
     let unit = text.strip_prefix(number).unwrap_or_default();

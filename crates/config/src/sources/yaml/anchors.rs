@@ -1,6 +1,7 @@
 //! Stores YAML anchors and expands aliases.
 //!
-//! Invariant: all copies together stay within [`MAX_COPIED_VALUES`], so a small file cannot expand without bound.
+//! Invariant: all copies together stay within [`MAX_COPIED_VALUES`], so a small file cannot expand
+//! without bound.
 
 use std::collections::HashMap;
 

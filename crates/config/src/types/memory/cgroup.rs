@@ -6,8 +6,9 @@ use std::path::Path;
 /// Version 1 reports "no limit" as a number above this.
 const MAX_LIMIT_BYTES: u64 = 1 << 60;
 
-/// The largest limit that counts for a cgroup without a limit of its own. An enclosing cgroup's limit is shared with other
-/// processes, so it may lower the default budget but must not raise it much.
+/// The largest limit that counts for a cgroup without a limit of its own. An enclosing cgroup's
+/// limit is shared with other processes, so it may lower the default budget but must not raise it
+/// much.
 const MAX_SHARED_LIMIT_BYTES: u64 = 1280 * 1024 * 1024;
 
 /// Returns the limit, or `None` if there is none or it cannot be read.
@@ -31,7 +32,8 @@ fn limit_below(mount: &Path, memberships: &str) -> Option<u64> {
             .split_once(':')
             .and_then(|(_, rest)| rest.split_once(':'))
         {
-            // `memory.high` is not the container's own: Kubernetes can derive it from the node's memory (KEP-2570).
+            // `memory.high` is not the container's own: Kubernetes can derive it from the node's
+            // memory (KEP-2570).
             Some(("", path)) => (
                 limits_in(mount, path, "memory.max"),
                 limits_in(mount, path, "memory.high"),
@@ -52,15 +54,16 @@ fn limit_below(mount: &Path, memberships: &str) -> Option<u64> {
     lowest.filter(|bytes| has_own || *bytes <= MAX_SHARED_LIMIT_BYTES)
 }
 
-/// Returns the limit that version 1 reports for the enclosing cgroups, which a container cannot see.
+/// Returns the limit that version 1 reports for the enclosing cgroups, which a container cannot
+/// see.
 fn inherited_limit(root: &Path) -> Option<u64> {
     let stat = fs::read_to_string(root.join("memory.stat")).ok()?;
     let mut lines = stat.lines();
     parse(lines.find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?)
 }
 
-/// Returns each level's limit on the way from a cgroup to the root. Without a cgroup namespace, a container sees its own
-/// cgroup at the root, although `path` is that of the host.
+/// Returns each level's limit on the way from a cgroup to the root. Without a cgroup namespace, a
+/// container sees its own cgroup at the root, although `path` is that of the host.
 fn limits_in(root: &Path, path: &str, file: &str) -> Vec<Option<u64>> {
     let cgroups = Path::new(path.trim_start_matches('/')).ancestors();
     let texts = cgroups.filter_map(|cgroup| fs::read_to_string(root.join(cgroup).join(file)).ok());

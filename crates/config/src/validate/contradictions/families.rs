@@ -8,7 +8,8 @@ use crate::mistakes::{Report, child_path};
 use crate::types::sizes::size_text;
 use crate::types::{Config, Decode, FamilyConfig};
 
-/// Reports cycles, duplicate main topics, topics that are their own members, and writers that the headroom uses up.
+/// Reports cycles, duplicate main topics, topics that are their own members, and writers that the
+/// headroom uses up.
 pub(super) fn find(config: &Config, report: &mut Report) {
     cycles(config, report);
     let mut mains = HashMap::new();
@@ -40,8 +41,8 @@ pub(super) fn find(config: &Config, report: &mut Report) {
     }
 }
 
-/// Reports families that are members of each other. Only topics that the configuration names exactly are considered:
-/// they form a cycle whatever other topics exist.
+/// Reports families that are members of each other. Only topics that the configuration names
+/// exactly are considered: they form a cycle whatever other topics exist.
 fn cycles(config: &Config, report: &mut Report) {
     let names = named_topics(config.families.declared());
     for cycle in config.families.among(&names).cycles() {
@@ -64,7 +65,8 @@ fn cycles(config: &Config, report: &mut Report) {
     }
 }
 
-/// Checks `writer_max_request_size`: it must exceed the headroom, and enforcing it requires decoding.
+/// Checks `writer_max_request_size`: it must exceed the headroom, and enforcing it requires
+/// decoding.
 fn writer(config: &Config, family: &FamilyConfig, path: &str, report: &mut Report) {
     const HEADROOM: &str = "families.headroom";
     let Some(writer) = family.writer_max_request_size.number() else {

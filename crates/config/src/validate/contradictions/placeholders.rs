@@ -1,4 +1,5 @@
-//! Finds placeholders that exceed their rule's limits even without a key and without their record's headers.
+//! Finds placeholders that exceed their rule's limits even without a key and without their record's
+//! headers.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, estimate, varint_bytes};
 use sizegate_protocol::vocabulary::Gate;
@@ -38,7 +39,8 @@ pub(super) fn find(config: &Config, report: &mut Report) {
     }
 }
 
-/// Returns the size of a rule's smallest placeholder at a gate. A pattern is assumed to match a name of one character.
+/// Returns the size of a rule's smallest placeholder at a gate. A pattern is assumed to match a
+/// name of one character.
 fn smallest_bytes(rule: &Rule, gate: Gate) -> Option<u64> {
     let template = rule.side_topic.as_deref()?;
     let side_topic_bytes = rule.topics.iter().map(|pattern| match pattern {

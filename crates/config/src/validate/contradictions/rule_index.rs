@@ -8,7 +8,8 @@ use regex::RegexSet;
 use crate::patterns::{TopicPattern, parse_glob};
 use crate::types::Rule;
 
-/// An index of the rules' topic patterns. It avoids a pairwise comparison, which is too slow for ten thousand rules.
+/// An index of the rules' topic patterns. It avoids a pairwise comparison, which is too slow for
+/// ten thousand rules.
 pub(super) struct RuleIndex<'a> {
     /// The first rule that matches every topic.
     all: Option<usize>,
@@ -73,13 +74,15 @@ impl<'a> RuleIndex<'a> {
                 }
             }
         }
-        // Sets that are too large to compile are rejected, with the reason, when the policy is built.
+        // Sets that are too large to compile are rejected, with the reason, when the policy is
+        // built.
         index.globs = globs.build().unwrap_or_else(|_| GlobSet::empty());
         index.regexes = RegexSet::new(regexes).unwrap_or_else(|_| RegexSet::empty());
         index
     }
 
-    /// Returns the first rule before position `before` that is certain to match everything that `narrow` matches.
+    /// Returns the first rule before position `before` that is certain to match everything that
+    /// `narrow` matches.
     pub(super) fn first_covering(&self, narrow: &TopicPattern, before: usize) -> Option<usize> {
         let same = self.same.get(&kind_and_text(narrow)).copied();
         let mut first = same.into_iter().chain(self.all).min();

@@ -175,7 +175,8 @@ fn limits_that_need_decoding_conflict_with_decode_never() {
     with("limits: {batch_bytes: 1MiB}\ninspection: {decode: never}\n");
 }
 
-/// In a cycle, each topic would need a lower limit than the next, so `align` would raise the limits forever.
+/// In a cycle, each topic would need a lower limit than the next, so `align` would raise the limits
+/// forever.
 #[test]
 fn cyclic_families_are_rejected() {
     let of = |along: &str| {
@@ -195,8 +196,8 @@ fn cyclic_families_are_rejected() {
             1,
             "a, b, c, a",
         ),
-        // A cycle is also found if a member is given as a glob, if its name uses `{main}`, or if both families have
-        // `alignment: warn`.
+        // A cycle is also found if a member is given as a glob, if its name uses `{main}`, or if
+        // both families have `alignment: warn`.
         (
             "{main: orders, retry: ['orders-*']}, {main: orders-retry, retry: [orders]}",
             0,

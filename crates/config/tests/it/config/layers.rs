@@ -310,7 +310,8 @@ fn a_password_is_never_shown() {
     for text in [format!("{config:?}"), format!("{:#}", config.to_json())] {
         assert!(text.contains("gate") && !text.contains("hunter2"), "{text}");
     }
-    // An error must not show a password either. These cases misplace the password, misspell its key or take it from a variable.
+    // An error must not show a password either. These cases misplace the password, misspell its key
+    // or take it from a variable.
     for text in [
         "cluster: {bootstrap_servers: [b:1], admin: {sasl: hunter2}}",
         "cluster: {bootstrap_servers: [b:1], admin: {sasl: {mechanism: PLAIN, username: u, pasword: hunter2}}}",

@@ -1,4 +1,5 @@
-//! Tests the settings for the control plane's own listener, the broker ports and the PROXY protocol.
+//! Tests the settings for the control plane's own listener, the broker ports and the PROXY
+//! protocol.
 
 use super::{MINIMAL, assert_one_mistake, load, with};
 

@@ -68,8 +68,8 @@ fn a_reload_applies_reloadable_keys_and_lists_those_that_need_a_restart() {
             (&strings(&live), &strings(&needs_restart)),
             "{text}"
         );
-        // After the reload, the configuration has the new values of the live keys and the old values of the keys that need
-        // a restart.
+        // After the reload, the configuration has the new values of the live keys and the old
+        // values of the keys that need a restart.
         let kept = sizegate_config::reload(&old, &reload.config);
         assert_eq!(
             (kept.live, kept.needs_restart),

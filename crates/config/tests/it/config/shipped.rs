@@ -24,7 +24,8 @@ fn switched_on(text: &str) -> String {
 
 /// Returns the dotted path of every key in a YAML document. A list entry is written as `[]`.
 fn keys(text: &str) -> Vec<String> {
-    // A list or section that the parser is inside. A section holds the key whose value is being parsed.
+    // A list or section that the parser is inside. A section holds the key whose value is being
+    // parsed.
     enum Open {
         List,
         Section(Option<String>),

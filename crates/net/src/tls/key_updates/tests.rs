@@ -1,4 +1,5 @@
-//! Tests the limit on TLS records per key. The external tests check key updates against real peers, with reduced limits.
+//! Tests the limit on TLS records per key. The external tests check key updates against real peers,
+//! with reduced limits.
 
 #[cfg(feature = "external-tests")]
 mod external;
@@ -18,7 +19,8 @@ const JAVA_BYTES_PER_KEY: u64 = 1 << 37;
 const MAX_RECORD_BYTES: u64 = (1 << 14) + 256;
 
 thread_local! {
-    /// A reduced limit on records per key. If set, it applies to every TLS configuration that this thread builds.
+    /// A reduced limit on records per key. If set, it applies to every TLS configuration that this
+    /// thread builds.
     pub(super) static REDUCED_RECORDS_PER_KEY: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -39,7 +41,8 @@ fn client_tls(certs: &Certs) -> ClientTls {
     }
 }
 
-/// Returns the confidentiality limits (records per key) of the TLS 1.3 cipher suites and of the TLS 1.2 cipher suites.
+/// Returns the confidentiality limits (records per key) of the TLS 1.3 cipher suites and of the TLS
+/// 1.2 cipher suites.
 fn limits(provider: &CryptoProvider) -> (Vec<u64>, Vec<u64>) {
     let mut tls13 = Vec::new();
     let mut tls12 = Vec::new();

@@ -25,8 +25,8 @@ fn segment(days: i64) -> Op {
     set(SegmentMs, days * DAY_MS)
 }
 
-/// Returns a cluster whose topics override only `retention.ms`. If `default_days` is `None`, the broker's default
-/// is unknown.
+/// Returns a cluster whose topics override only `retention.ms`. If `default_days` is `None`, the
+/// broker's default is unknown.
 fn cluster(days: i64, default_days: Option<i64>) -> ClusterFacts {
     let topic = |name: &str| {
         let mut topic = TopicFacts::absent(name.into(), false);
@@ -93,7 +93,8 @@ const CHANGE: (ConfigRequestKind, &str) = (ConfigRequestKind::Change, "orders");
 #[test]
 fn a_retention_change_is_refused_if_it_creates_a_shortfall() {
     for (ops, is_refused) in [
-        // Objects are kept for 16 days, which covers 8 days of `retention.ms`, 7 of `segment.ms` and a one-day margin.
+        // Objects are kept for 16 days, which covers 8 days of `retention.ms`, 7 of `segment.ms`
+        // and a one-day margin.
         (vec![retention(8)], false),
         (vec![retention(9)], true),
         (vec![segment(9)], true),

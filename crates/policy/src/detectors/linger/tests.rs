@@ -50,7 +50,8 @@ impl Connection {
         self.epoch + Duration::from_millis(ms.unsigned_abs())
     }
 
-    /// Simulates a batch that is created at `created_ms`, arrives at `arrived_ms` and is acknowledged 5 ms later.
+    /// Simulates a batch that is created at `created_ms`, arrives at `arrived_ms` and is
+    /// acknowledged 5 ms later.
     fn sends(&mut self, created_ms: i64, arrived_ms: i64, records: i32, wire_bytes: u64) {
         self.arrives(created_ms, arrived_ms, records, wire_bytes);
         self.responds(arrived_ms, arrived_ms + 5, 0);
@@ -319,18 +320,20 @@ fn explicit_or_missing_timestamps_are_not_reported_as_linger() {
 
 #[test]
 fn a_record_overtaken_by_newer_ones_suspends_linger_detection_temporarily() {
-    // The large record's timestamp is two seconds old when it is sent, but the small batches before it were on time.
+    // The large record's timestamp is two seconds old when it is sent, but the small batches before
+    // it were on time.
     let mut connection = Connection::with_baseline(0);
     connection.sends(1_000, 1_000, 12, 16_000);
     connection.sends(1_010, 1_010, 12, 16_000);
     connection.sends(-980, 1_020, 1, LARGE);
     assert!(connection.found.is_empty());
-    // The detector then distrusts the connection's timestamps, even for records that are not overtaken.
+    // The detector then distrusts the connection's timestamps, even for records that are not
+    // overtaken.
     connection.sends(4_000, 6_000, 1, LARGE);
     connection.sends(8_000, 10_000, 1, LARGE);
     assert!(connection.found.is_empty());
-    // The detector later trusts the timestamps again, because the overtaken record may have come from just one of the
-    // application's threads.
+    // The detector later trusts the timestamps again, because the overtaken record may have come
+    // from just one of the application's threads.
     let later = WINDOW_MS * 3;
     for n in 0..3 {
         connection.sends(later + n * 10, later + n * 10, 12, 16_000);

@@ -1,15 +1,17 @@
-//! Tracks the group activity of consumers, to distinguish a rebalance from a return and one group's restart from
-//! another group's start. The state is shared, because group requests and Fetch requests use different connections.
+//! Tracks the group activity of consumers, to distinguish a rebalance from a return and one group's
+//! restart from another group's start. The state is shared, because group requests and Fetch
+//! requests use different connections.
 //!
-//! Invariant: memory is constant and there are no locks. A slot collision between consumers can only hide a return.
+//! Invariant: memory is constant and there are no locks. A slot collision between consumers can
+//! only hide a return.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use super::{ConsumerId, GroupId};
 
-/// The number of slots. Collisions are harmless in practice: joins are rare, and a join matters only between two
-/// deliveries of the same batch.
+/// The number of slots. Collisions are harmless in practice: joins are rare, and a join matters
+/// only between two deliveries of the same batch.
 const SLOTS: usize = 32_768;
 
 /// The number of times that a consumer has joined its group.
@@ -34,10 +36,11 @@ struct Slot {
     starts: AtomicU32,
     /// The most recently seen group, or 0 for none.
     group: AtomicU32,
-    /// Whether the consumer joined without a member id and will join again with the one it is assigned (KIP-394).
+    /// Whether the consumer joined without a member id and will join again with the one it is
+    /// assigned (KIP-394).
     is_new: AtomicBool,
-    /// A member of the consumer group protocol (KIP-848): its id's hash in the upper half and its epoch in the lower
-    /// half.
+    /// A member of the consumer group protocol (KIP-848): its id's hash in the upper half and its
+    /// epoch in the lower half.
     member: AtomicU64,
 }
 
@@ -56,8 +59,8 @@ impl Default for GroupActivity {
 }
 
 impl GroupActivity {
-    /// Records a JoinGroup request. A join with a member id is a rebalance. A consumer without one has just started, or
-    /// was evicted because processing exceeded `max.poll.interval.ms`.
+    /// Records a JoinGroup request. A join with a member id is a rebalance. A consumer without one
+    /// has just started, or was evicted because processing exceeded `max.poll.interval.ms`.
     pub fn record_join(&self, consumer: ConsumerId, has_member_id: bool) {
         let Some(slot) = self.slot(consumer) else {
             return;
@@ -73,8 +76,8 @@ impl GroupActivity {
         }
     }
 
-    /// Records the epoch of a group member (KIP-848). A changed epoch is a rebalance. `member` is the hash of the
-    /// member id.
+    /// Records the epoch of a group member (KIP-848). A changed epoch is a rebalance. `member` is
+    /// the hash of the member id.
     pub fn record_epoch(&self, consumer: ConsumerId, member: u64, epoch: i32) {
         let (Some(slot), Some(known)) = (self.slot(consumer), self.slot(ConsumerId(member))) else {
             return;

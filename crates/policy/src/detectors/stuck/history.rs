@@ -1,8 +1,9 @@
 //! Stores the visits of closed connections for the next connection of the same consumer.
 //!
-//! Invariant: there are at most [`SHARDS`] × [`BUCKETS`] × [`BUCKET_CAPACITY`] entries of bounded size. Eviction
-//! considers only one small bucket, and removes expired entries first, then the least visited, then the oldest. A
-//! consumer that is about to be detected therefore survives any amount of churn.
+//! Invariant: there are at most [`SHARDS`] × [`BUCKETS`] × [`BUCKET_CAPACITY`] entries of bounded
+//! size. Eviction considers only one small bucket, and removes expired entries first, then the
+//! least visited, then the oldest. A consumer that is about to be detected therefore survives any
+//! amount of churn.
 
 use std::time::Instant;
 
@@ -10,12 +11,13 @@ use parking_lot::Mutex;
 
 use super::{ConsumerPartition, GroupId, Visit, WINDOW};
 
-/// The number of locks, chosen so that connections that open or close at the same time rarely contend.
+/// The number of locks, chosen so that connections that open or close at the same time rarely
+/// contend.
 const SHARDS: usize = 64;
 /// The number of buckets per shard.
 const BUCKETS: usize = 128;
-/// The capacity of a bucket, for 262,144 entries in total. With 100,000 consumer-partitions, a bucket holds twelve on
-/// average.
+/// The capacity of a bucket, for 262,144 entries in total. With 100,000 consumer-partitions, a
+/// bucket holds twelve on average.
 const BUCKET_CAPACITY: usize = 32;
 
 /// The history of one closed connection for one partition.
@@ -65,8 +67,9 @@ impl ClosedHistories {
         }
     }
 
-    /// Stores a closed connection's visits. A consumer id can have several entries, because connections that were open
-    /// at the same time belong to different consumers and must not be confused.
+    /// Stores a closed connection's visits. A consumer id can have several entries, because
+    /// connections that were open at the same time belong to different consumers and must not be
+    /// confused.
     pub(super) fn leave(
         &self,
         key: ConsumerPartition,

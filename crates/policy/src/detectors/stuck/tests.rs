@@ -177,8 +177,8 @@ fn a_consumer_that_returns_to_a_small_batch_before_the_large_one_is_detected() {
         connection.reads_behind(4, 5).asks(6);
     }
     assert_eq!(connection.found, [3]);
-    // This consumer never requests an offset beyond the large batch, so it may not have received that batch. Its repeated
-    // fetches therefore do not count.
+    // This consumer never requests an offset beyond the large batch, so it may not have received
+    // that batch. Its repeated fetches therefore do not count.
     let mut connection = Connection::of(&watch, "other", now);
     for _ in 0..9 {
         connection.reads_behind(4, 5);
@@ -282,8 +282,8 @@ fn rereads_after_a_rebalance_are_ignored_but_rereads_after_an_eviction_count() {
         connection.reads(5).asks(10);
     }
     assert!(connection.found.is_empty());
-    // A heartbeat with an unchanged epoch is not a rebalance. This holds even if a member of another group has the same
-    // client id and a different epoch.
+    // A heartbeat with an unchanged epoch is not a rebalance. This holds even if a member of
+    // another group has the same client id and a different epoch.
     let other = watch.member(b"a member of another group");
     for _ in 0..2 {
         watch.groups.record_epoch(connection.consumer, member, 8);
@@ -338,7 +338,8 @@ fn a_hundred_thousand_consumers_are_tracked_separately_in_bounded_memory() {
         connection.reads(5).asks(10);
         connection.ends()
     };
-    // Every consumer starts twice. Only a sample starts a third time, which is enough to check the detection rate.
+    // Every consumer starts twice. Only a sample starts a third time, which is enough to check the
+    // detection rate.
     assert_eq!((0..CONSUMERS).flat_map(one).count(), 0);
     assert_eq!((0..CONSUMERS).flat_map(one).count(), 0);
     let third = CONSUMERS / 20;

@@ -1,4 +1,5 @@
-//! Builds the refusal message for a config change that would open a gap, including the order of changes that works.
+//! Builds the refusal message for a config change that would open a gap, including the order of
+//! changes that works.
 
 use std::sync::Arc;
 

@@ -51,8 +51,8 @@ fn created(topic: &str, after: BatchSettings) -> TopicChange {
     }
 }
 
-/// Returns the settings of a topic that the request does not change. Each member's limit is exactly the main topic's limit
-/// plus the headroom.
+/// Returns the settings of a topic that the request does not change. Each member's limit is exactly
+/// the main topic's limit plus the headroom.
 fn aligned(topic: &str) -> Option<BatchSettings> {
     match topic {
         "orders" => Some(with_limit(MAIN)),
@@ -61,8 +61,8 @@ fn aligned(topic: &str) -> Option<BatchSettings> {
     }
 }
 
-/// Returns two lists: the refused steps, and the steps that cause a warning. Each entry has the step's index and the
-/// members whose limits would be too small.
+/// Returns two lists: the refused steps, and the steps that cause a warning. Each entry has the
+/// step's index and the members whose limits would be too small.
 fn judged(alignment: &str, steps: &[TopicChange]) -> [Vec<(usize, Vec<String>)>; 2] {
     let verdict = judge(&policy(alignment), steps, &aligned);
     [verdict.refused, verdict.warned].map(|by_step| {
@@ -157,14 +157,16 @@ fn changes_to_a_main_topic_and_its_members_in_one_request_are_evaluated_together
         up("orders-retry", NEEDED, 2 * MAIN + HEADROOM),
     ];
     assert_eq!(judged("enforce", &all), [vec![], vec![]]);
-    // If the request omits `orders-retry`, the change to the main topic is refused. The change to `orders-dlt` still passes.
+    // If the request omits `orders-retry`, the change to the main topic is refused. The change to
+    // `orders-dlt` still passes.
     let [refused, _] = judged("enforce", &all[..2]);
     assert_eq!(refused, [(0, names(&["orders-retry"]))]);
 }
 
 #[test]
 fn lowering_a_main_limit_passes_when_a_member_change_in_the_same_request_is_refused() {
-    // The member's limit is too small even for the lowered main topic, so only the member's step is refused.
+    // The member's limit is too small even for the lowered main topic, so only the member's step is
+    // refused.
     let steps = [
         changed("orders-dlt", with_limit(NEEDED), with_limit(10)),
         changed("orders", with_limit(MAIN), with_limit(MAIN - 1)),

@@ -1,4 +1,5 @@
-//! Property tests of the limits that a member inherits from its main topic. They never refuse a record or lower another limit.
+//! Property tests of the limits that a member inherits from its main topic. They never refuse a
+//! record or lower another limit.
 
 use proptest::prelude::*;
 use sizegate_protocol::vocabulary::{Action, Gate, LimitSource, MemberLimit};
@@ -20,7 +21,8 @@ const GATES: [Gate; 7] = [
 /// Two nested families, in which `pay-retry` is both a member and a main topic.
 const FAMILIES: &str = "families: {members: [{main: pay, retry: [pay-retry]}, {main: pay-retry, dead_letter: [pay-dlt]}]}";
 
-/// Topic patterns for rules. Each matches the main topic, so a rule that uses one never counts as a member's own rule.
+/// Topic patterns for rules. Each matches the main topic, so a rule that uses one never counts as a
+/// member's own rule.
 const PATTERNS: [&str; 4] = ["pay", "'pay*'", "'/p.*/'", "pay, pay-retry, pay-dlt"];
 
 fn limits() -> impl Strategy<Value = String> {
@@ -70,7 +72,8 @@ proptest! {
             let [main, retry, dead_letter] =
                 ["pay", "pay-retry", "pay-dlt"].map(|topic| for_client(&with_family, topic, client_id));
             let main_alone = for_client(&alone, "pay", client_id);
-            // `pay-retry` is also a main topic, so the `max.request.size` of its dead-letter producer still limits it.
+            // `pay-retry` is also a main topic, so the `max.request.size` of its dead-letter
+            // producer still limits it.
             let enforced = |policy: &TopicPolicy| {
                 let limits = policy.configured().chain(&policy.totals).filter(|limit| limit.gate != Gate::Ratio);
                 Vec::from_iter(limits.map(|limit| (limit.value, limit.member_limit.clone())))

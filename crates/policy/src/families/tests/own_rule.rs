@@ -7,7 +7,8 @@ use super::{KIB, limit, policy, reported};
 
 const TOPICS: [&str; 4] = ["pay", "pay-dlt", "pay-eu", "other"];
 
-/// The topic patterns that a rule may have. The two flags say whether the patterns match `pay` and `pay-dlt`, respectively.
+/// The topic patterns that a rule may have. The two flags say whether the patterns match `pay` and
+/// `pay-dlt`, respectively.
 const PATTERNS: [(&str, bool, bool); 7] = [
     ("pay", true, false),
     ("pay-dlt", false, true),
@@ -37,7 +38,8 @@ fn limits(rules: &[String], top_level: &str, member: &str) -> [Option<u64>; 4] {
 }
 
 fn rule(index: usize, topics: &str, kib: u64) -> String {
-    // A rule that can never match is invalid, so each rule gets one topic that no earlier rule matches.
+    // A rule that can never match is invalid, so each rule gets one topic that no earlier rule
+    // matches.
     format!(
         "{{name: r{index}, topics: [{topics}, unused{index}], limits: {{record_bytes: {kib}KiB}}}}"
     )
@@ -64,7 +66,8 @@ proptest! {
         let top_level = format!("limits: {{record_bytes: {rest_kib}KiB}}");
         let found = limits(&rules, &top_level, MEMBERS[0]);
 
-        // As documented, the first rule that matches a member is its own rule, unless that rule also matches the main topic.
+        // As documented, the first rule that matches a member is its own rule, unless that rule
+        // also matches the main topic.
         let main_kib = chosen.iter().find(|(at, _)| PATTERNS[*at].1).map_or(rest_kib, |(_, kib)| *kib);
         let own = chosen.iter().find(|(at, _)| PATTERNS[*at].2).filter(|(at, _)| !PATTERNS[*at].1);
         let member_kib = own.map_or(main_kib + 64, |(_, kib)| *kib);

@@ -1,7 +1,8 @@
 //! Decides in which topics the tickets of another cluster or topic are valid.
 //!
-//! Family trust follows the declared patterns, not the topics that exist. A member's tickets therefore stay valid after
-//! its main topic is deleted, and are recognised before the control plane has seen a new topic.
+//! Family trust follows the declared patterns, not the topics that exist. A member's tickets
+//! therefore stay valid after its main topic is deleted, and are recognised before the control
+//! plane has seen a new topic.
 
 use std::collections::{HashMap, HashSet};
 
@@ -114,7 +115,8 @@ impl FamilyTrust {
         })
     }
 
-    /// Returns whether `topic` may be a member that trusts its main topic. It is never `false` for one that does.
+    /// Returns whether `topic` may be a member that trusts its main topic. It is never `false` for
+    /// one that does.
     fn may_be_member(&self, topic: &str) -> bool {
         self.exact_members.contains(topic) || self.member_patterns.is_match(topic)
     }
@@ -137,7 +139,8 @@ impl FamilyTrust {
     fn is_match(&self, member: &TopicPattern, main: &str, topic: &str) -> bool {
         match member {
             TopicPattern::Exact(name) => name.replace(MAIN, main) == topic,
-            // A producer chooses `main`, and must not be able to have a pattern compiled for every record.
+            // A producer chooses `main`, and must not be able to have a pattern compiled for every
+            // record.
             TopicPattern::Glob(text) | TopicPattern::Regex(text)
                 if text.contains(MAIN) && !topic.contains(main) =>
             {
@@ -161,7 +164,8 @@ fn trusting_members(family: &FamilyConfig) -> impl Iterator<Item = &TopicPattern
     members.filter(|_| family.trusts_tickets)
 }
 
-/// Returns a regular expression for the topics that `member` matches for any topic that `main` matches.
+/// Returns a regular expression for the topics that `member` matches for any topic that `main`
+/// matches.
 fn for_any_main(member: &TopicPattern, main: &TopicPattern) -> String {
     let main = main.to_regex(None);
     let unanchored = main

@@ -1,9 +1,9 @@
 //! Rewrites the addresses at the end of Fetch and ShareFetch responses.
 //!
-//! A streamed response's length is forwarded before its tail arrives, so the rewritten tail must keep its length. A
-//! shorter tail is padded with an unknown tagged field. If the new addresses are longer, they are omitted and the
-//! client requests metadata, as clients did before KIP-951. A response that arrives in one piece is rewritten without
-//! these adjustments.
+//! A streamed response's length is forwarded before its tail arrives, so the rewritten tail must
+//! keep its length. A shorter tail is padded with an unknown tagged field. If the new addresses are
+//! longer, they are omitted and the client requests metadata, as clients did before KIP-951. A
+//! response that arrives in one piece is rewritten without these adjustments.
 
 use super::{AddressMap, FieldCopier, NODE_ENDPOINTS_TAG, endpoints, rewrite_endpoint_tags};
 use crate::wire::{Malformed, MalformedReason, Reader, Writer};
@@ -49,8 +49,9 @@ pub fn rewrite_tail(
     Ok(w.into_part())
 }
 
-/// Returns the tail with its addresses replaced, padded to its original length. If the new addresses do not fit, they
-/// are omitted, and the client requests metadata as it does after any other error.
+/// Returns the tail with its addresses replaced, padded to its original length. If the new
+/// addresses do not fit, they are omitted, and the client requests metadata as it does after any
+/// other error.
 pub fn rewrite_tail_in_place(
     tail: &[u8],
     kind: TailKind,
@@ -223,7 +224,8 @@ mod tests {
         fn learn(&self, _: i32, _: &[u8], _: i32) {}
     }
 
-    /// Encodes the tagged fields at the end of a response: one that holds a broker's address, then `others` unknown fields.
+    /// Encodes the tagged fields at the end of a response: one that holds a broker's address, then
+    /// `others` unknown fields.
     fn tail(others: u32) -> Vec<u8> {
         let mut w = Writer::part();
         w.unsigned_varint(others + 1);
@@ -278,8 +280,8 @@ mod tests {
         };
         let broker = NodeEndpoint::default().with_host("the.broker".into());
         let whole = encoded(vec![broker.with_port(9092)]);
-        // The tail starts at the endpoint array. In a response without endpoints it takes two bytes: one for the empty
-        // array and one for the count of tagged fields.
+        // The tail starts at the endpoint array. In a response without endpoints it takes two
+        // bytes: one for the empty array and one for the count of tagged fields.
         let (body, tail) = whole.split_at(encoded(Vec::new()).len() - 2);
         let addresses = |tail: &[u8]| -> Vec<(String, i32)> {
             let mut bytes = bytes::Bytes::from([body, tail].concat());

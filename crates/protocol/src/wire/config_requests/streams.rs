@@ -1,7 +1,8 @@
-//! Reads the topics that a StreamsGroupHeartbeat asks the broker to create (KIP-1071), and writes its refusal.
+//! Reads the topics that a StreamsGroupHeartbeat asks the broker to create (KIP-1071), and writes
+//! its refusal.
 //!
-//! Source: StreamsGroupHeartbeatRequest.json and StreamsGroupHeartbeatResponse.json of Apache Kafka 4.4.0, versions 0
-//! and 1. Both are flexible.
+//! Source: StreamsGroupHeartbeatRequest.json and StreamsGroupHeartbeatResponse.json of Apache Kafka
+//! 4.4.0, versions 0 and 1. Both are flexible.
 
 use super::{
     ConfigApi, ConfigRequestLayout, MAX_ENTRIES, RESOURCE_TOPIC, Resource, count, read_config,
@@ -9,8 +10,9 @@ use super::{
 use crate::wire::{Malformed, MalformedReason, Reader, Writer, api};
 
 impl ConfigRequestLayout {
-    /// Lays out the changelog and repartition topics of a whole StreamsGroupHeartbeat frame as topics to be created. Most
-    /// heartbeats have no topology, and so no topics. The result cannot be spliced: a topology is one unit.
+    /// Lays out the changelog and repartition topics of a whole StreamsGroupHeartbeat frame as
+    /// topics to be created. Most heartbeats have no topology, and so no topics. The result cannot
+    /// be spliced: a topology is one unit.
     pub fn read_streams_heartbeat(frame: &[u8], version: i16) -> Result<Self, Malformed> {
         let r = &mut Reader::new(frame);
         r.take(api::HEAD_BYTES, "request_header")?;

@@ -1,9 +1,9 @@
-//! Parses an incomplete Produce request and determines whether its layout is certain before the last batch's records
-//! arrive.
+//! Parses an incomplete Produce request and determines whether its layout is certain before the
+//! last batch's records arrive.
 //!
-//! Invariant: a request reported as [`PartialParse::Known`] has only one valid parse, whatever the remaining bytes are. The
-//! last batch is followed by exactly enough bytes for empty tagged-field sections. Any other bytes in their place are
-//! malformed and make the broker close the connection.
+//! Invariant: a request reported as [`PartialParse::Known`] has only one valid parse, whatever the
+//! remaining bytes are. The last batch is followed by exactly enough bytes for empty tagged-field
+//! sections. Any other bytes in their place are malformed and make the broker close the connection.
 
 use std::ops::Range;
 
@@ -11,7 +11,8 @@ use super::{FIRST_FLEXIBLE_VERSION, PartitionEntry, ProduceLayout, TopicEntry, r
 use crate::wire::record_batch::BATCH_HEADER_BYTES;
 use crate::wire::{Malformed, MalformedReason, Reader};
 
-/// Returns the empty tagged-field sections of the last partition, its topic and the request, which take one byte each.
+/// Returns the empty tagged-field sections of the last partition, its topic and the request, which
+/// take one byte each.
 #[inline]
 pub(super) const fn empty_tags(version: i16) -> &'static [u8] {
     if version >= FIRST_FLEXIBLE_VERSION {
@@ -21,14 +22,16 @@ pub(super) const fn empty_tags(version: i16) -> &'static [u8] {
     }
 }
 
-/// The maximum number of partitions in a request that is parsed early. A larger request is buffered instead, because
-/// its layout would cost as much as its records, and it would be parsed again after every read.
+/// The maximum number of partitions in a request that is parsed early. A larger request is buffered
+/// instead, because its layout would cost as much as its records, and it would be parsed again
+/// after every read.
 const MAX_PARTITIONS: usize = 1_000;
 
 /// The result of parsing an incomplete request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartialParse {
-    /// The layout is complete. Only bytes of the last batch's records and the empty tagged fields are missing.
+    /// The layout is complete. Only bytes of the last batch's records and the empty tagged fields
+    /// are missing.
     Known,
     /// The result is unknown until at least this many bytes of the frame have arrived.
     Later(usize),
@@ -99,7 +102,8 @@ impl ProduceLayout {
         Ok(PartialParse::Never)
     }
 
-    /// Checks that the frame ends with the last partition's records, and that their batch header has arrived.
+    /// Checks that the frame ends with the last partition's records, and that their batch header
+    /// has arrived.
     fn check_last_records(
         &self,
         last: &Range<usize>,
@@ -120,7 +124,8 @@ impl ProduceLayout {
         }
     }
 
-    /// Reads an entry count. Most entries have not arrived yet, so the count is checked against the frame's length.
+    /// Reads an entry count. Most entries have not arrived yet, so the count is checked against the
+    /// frame's length.
     fn partial_count(
         &self,
         r: &mut Reader<'_>,
@@ -149,7 +154,8 @@ mod tests {
     use crate::wire::Writer;
     use crate::wire::produce::FIRST_TOPIC_ID_VERSION;
 
-    /// Builds a request for two topics, without tagged fields. `sizes` gives the size of the records in each topic's partitions.
+    /// Builds a request for two topics, without tagged fields. `sizes` gives the size of the
+    /// records in each topic's partitions.
     fn frame(version: i16, sizes: [&[usize]; 2]) -> Vec<u8> {
         let flexible = version >= FIRST_FLEXIBLE_VERSION;
         let mut w = Writer::frame(0);

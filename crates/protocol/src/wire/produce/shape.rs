@@ -1,18 +1,19 @@
 //! A fast path that parses a Produce request by comparing it with the previous one.
 //!
-//! A producer of small requests sends one batch in each, with the same client id, acks and topic every time. These
-//! bytes are the request's *shape*. Only the shape is cached, never a verdict, so a changed rule or limit has nothing
-//! to invalidate.
+//! A producer of small requests sends one batch in each, with the same client id, acks and topic
+//! every time. These bytes are the request's *shape*. Only the shape is cached, never a verdict, so
+//! a changed rule or limit has nothing to invalidate.
 //!
-//! Invariant: [`ProduceLayout::read`] would give the same result. Every byte that it depends on is compared or read here.
+//! Invariant: [`ProduceLayout::read`] would give the same result. Every byte that it depends on is
+//! compared or read here.
 
 use super::partial::empty_tags;
 use super::{FIRST_FLEXIBLE_VERSION, ProduceLayout};
 use crate::wire::Reader;
 use crate::wire::api::{self, FrameHead};
 
-/// The maximum size of a cached shape. A topic name has at most 249 bytes, and client and transactional ids are usually
-/// shorter.
+/// The maximum size of a cached shape. A topic name has at most 249 bytes, and client and
+/// transactional ids are usually shorter.
 const MAX_SHAPE_BYTES: usize = 512;
 
 /// A request that differs from the cached one only in its correlation id, partition and records.
@@ -27,8 +28,8 @@ pub struct SameShape<'a> {
 }
 
 impl ProduceLayout {
-    /// Caches the shape of `frame`, which was parsed last, if it has a single partition. The next parse clears the
-    /// cache.
+    /// Caches the shape of `frame`, which was parsed last, if it has a single partition. The next
+    /// parse clears the cache.
     #[inline]
     pub fn keep_shape(&mut self, frame: &[u8]) {
         self.shape.clear();
@@ -40,8 +41,8 @@ impl ProduceLayout {
         }
     }
 
-    /// Parses the frame at the start of `input` if it is complete and has the cached shape. This layout's client id,
-    /// acks and topic then apply to it too.
+    /// Parses the frame at the start of `input` if it is complete and has the cached shape. This
+    /// layout's client id, acks and topic then apply to it too.
     #[inline]
     pub fn read_same_shape<'a>(&self, input: &'a [u8]) -> Option<SameShape<'a>> {
         let head = FrameHead::read(input).ok()?;

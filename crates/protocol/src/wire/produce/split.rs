@@ -1,8 +1,9 @@
 //! Splits a Produce request at partition boundaries while it arrives.
 //!
-//! Every part is a valid request with the original's header. Small partitions share a part, and a larger one is a part of its
-//! own whose records are passed on as they arrive. The tagged fields behind the records are dropped, because a part's length
-//! is written before they arrive. No supported version defines any.
+//! Every part is a valid request with the original's header. Small partitions share a part, and a
+//! larger one is a part of its own whose records are passed on as they arrive. The tagged fields
+//! behind the records are dropped, because a part's length is written before they arrive. No
+//! supported version defines any.
 //!
 //! Invariant: the output depends only on the request, not on the pieces in which it arrives.
 
@@ -21,7 +22,8 @@ use crate::wire::{Malformed, MalformedReason, Reader, Writer};
 const MAX_HELD_BYTES: usize = 64 * 1024;
 /// The most that the counts, lengths and empty tags around one partition take.
 const MAX_FRAMING_BYTES: usize = 32;
-/// The maximum number of topics and partitions, whose results are kept until the last part is answered.
+/// The maximum number of topics and partitions, whose results are kept until the last part is
+/// answered.
 const MAX_SPLIT_ENTRIES: usize = 48 * 1024;
 
 /// The fields of a request up to the records of its first partition.
@@ -43,7 +45,8 @@ pub struct RequestStart {
 }
 
 impl RequestStart {
-    /// Parses the beginning of a frame. Returns `None` if it is too short or malformed, or has no partition.
+    /// Parses the beginning of a frame. Returns `None` if it is too short or malformed, or has no
+    /// partition.
     pub fn read(input: &[u8], head: &FrameHead) -> Option<Self> {
         let flexible = head.api_version >= FIRST_FLEXIBLE_VERSION;
         let mut layout = ProduceLayout::default();
@@ -133,7 +136,8 @@ pub struct Splitter {
 }
 
 impl Splitter {
-    /// Starts with the request at the front of `input`. No part with several partitions exceeds `max_request_bytes`.
+    /// Starts with the request at the front of `input`. No part with several partitions exceeds
+    /// `max_request_bytes`.
     pub fn new(start: &RequestStart, input: &mut BytesMut, max_request_bytes: usize) -> Self {
         let header = input.split_to(start.topics_at.min(input.len()));
         Self {
@@ -153,8 +157,8 @@ impl Splitter {
         }
     }
 
-    /// Gives every part `acks=1`. With `acks=0`, a broker closes the connection after a part with an error, which loses the
-    /// others.
+    /// Gives every part `acks=1`. With `acks=0`, a broker closes the connection after a part with
+    /// an error, which loses the others.
     pub fn request_responses(&mut self) {
         // The header ends with `acks` and `timeout_ms`.
         if let Some([high, low, ..]) = self.header.last_chunk_mut::<6>() {
@@ -167,11 +171,12 @@ impl Splitter {
         self.next == Field::Trailing && self.remaining_bytes == 0 && self.held.is_empty()
     }
 
-    /// Consumes bytes of the request from `input`, and returns the next bytes of its parts. Returns `None` if that needs more
-    /// input, or if the request is finished.
+    /// Consumes bytes of the request from `input`, and returns the next bytes of its parts. Returns
+    /// `None` if that needs more input, or if the request is finished.
     ///
     /// # Errors
-    /// Fails if the request is malformed or has too many entries. The parts before the fault are valid.
+    /// Fails if the request is malformed or has too many entries. The parts before the fault are
+    /// valid.
     pub fn next_bytes(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, Malformed> {
         loop {
             let available = input.len().min(self.remaining_bytes);
@@ -220,7 +225,8 @@ impl Splitter {
         self.version >= FIRST_FLEXIBLE_VERSION
     }
 
-    /// Reads a count, the start of a topic or a section of tagged fields. Changes nothing if the field is incomplete.
+    /// Reads a count, the start of a topic or a section of tagged fields. Changes nothing if the
+    /// field is incomplete.
     fn read_framing(&mut self, r: &mut Reader<'_>) -> Result<(), Malformed> {
         self.next = match self.next {
             Field::TopicCount => {
@@ -261,8 +267,8 @@ impl Splitter {
         Ok(count)
     }
 
-    /// Holds a small partition, or starts the part of a large one. If the held partitions must leave first, returns their
-    /// part and reads nothing.
+    /// Holds a small partition, or starts the part of a large one. If the held partitions must
+    /// leave first, returns their part and reads nothing.
     fn read_partition(&mut self, r: &mut Reader<'_>) -> Result<Bytes, Malformed> {
         let flexible = self.is_flexible();
         let mut ahead = r.clone();
@@ -345,8 +351,8 @@ mod tests {
     use super::super::tests::request;
     use super::*;
 
-    /// Feeds `frame` to a `Splitter` in chunks of `piece_bytes`, and returns the output. The input ends with the start of
-    /// another frame, which must remain unread.
+    /// Feeds `frame` to a `Splitter` in chunks of `piece_bytes`, and returns the output. The input
+    /// ends with the start of another frame, which must remain unread.
     fn split(frame: &[u8], piece_bytes: usize, limit: usize) -> Option<Vec<u8>> {
         let start = RequestStart::read(frame, &FrameHead::read(frame).ok()?)?;
         let stream = [frame, b"next"].concat();

@@ -1,4 +1,5 @@
-//! Reads the partition entries of a ShareFetch response, and replaces or adds entries without copying the other bytes.
+//! Reads the partition entries of a ShareFetch response, and replaces or adds entries without
+//! copying the other bytes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -46,7 +47,8 @@ pub struct ResponsePartition {
 /// The new content of a partition entry.
 #[derive(Debug)]
 pub enum ShareEntry {
-    /// Records, and the offsets that the consumer must acknowledge. The entry's error codes are kept.
+    /// Records, and the offsets that the consumer must acknowledge. The entry's error codes are
+    /// kept.
     Records(Vec<Bytes>, Vec<AcquiredRange>),
     /// An error.
     Refused(ShareRefusal<'static>),
@@ -98,8 +100,8 @@ impl ShareResponse {
         })
     }
 
-    /// Returns the response in pieces, with broker addresses rewritten by `map`. Each of `changed` replaces the broker's
-    /// entry for its partition, or is added if there is none.
+    /// Returns the response in pieces, with broker addresses rewritten by `map`. Each of `changed`
+    /// replaces the broker's entry for its partition, or is added if there is none.
     ///
     /// # Errors
     /// Fails if the broker addresses are malformed.

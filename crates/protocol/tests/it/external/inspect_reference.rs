@@ -1,5 +1,6 @@
-//! Compares batch inspection with Kafka's own reader: sizegate must decode every batch that a broker accepts, and the
-//! sizes must match. The corpus has valid, truncated, corrupted, spliced and misdeclared batches, all with valid CRCs.
+//! Compares batch inspection with Kafka's own reader: sizegate must decode every batch that a
+//! broker accepts, and the sizes must match. The corpus has valid, truncated, corrupted, spliced
+//! and misdeclared batches, all with valid CRCs.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -133,7 +134,8 @@ impl Dice {
     }
 }
 
-/// Encodes `bytes` in every layout that encoders produce, and returns one well-formed payload for each layout.
+/// Encodes `bytes` in every layout that encoders produce, and returns one well-formed payload for
+/// each layout.
 fn payloads(bytes: &[u8]) -> Vec<(Codec, Vec<u8>)> {
     use lz4_flex::frame::{BlockMode, BlockSize, FrameInfo};
     let (a, b) = bytes.split_at(bytes.len() / 3);
@@ -201,7 +203,8 @@ fn contents() -> Vec<Vec<Record>> {
     ]
 }
 
-/// Corrupts a payload at random: truncates or extends it, removes or inserts a byte, or flips a bit.
+/// Corrupts a payload at random: truncates or extends it, removes or inserts a byte, or flips a
+/// bit.
 fn damage(payload: &mut Vec<u8>, dice: &mut Dice) {
     if payload.is_empty() {
         return;
@@ -321,8 +324,8 @@ fn corners() -> Vec<Vec<u8>> {
     ]
     .concat();
     out.push(batch_of(Codec::Lz4, &behind, 2));
-    // Insert invalid headers between xerial chunks: before a varint, within a value, and after the last record. Kafka's
-    // 2 KiB buffer is full at some of these positions and not at others.
+    // Insert invalid headers between xerial chunks: before a varint, within a value, and after the
+    // last record. Kafka's 2 KiB buffer is full at some of these positions and not at others.
     let broken = b"\x82SNAPPY\x01\0\0\0\x01\0\0\0\x01";
     let long = records(&[value(text(3, 2_030)), value(text(4, 5_000))]);
     for cut in (2_030..2_060).chain([4_095, 4_096, 4_097]) {
@@ -342,8 +345,8 @@ fn corners() -> Vec<Vec<u8>> {
         &[xerial(&bytes), broken.to_vec(), xerial_chunk(b"more")].concat(),
         2,
     ));
-    // Append a truncated zstd frame to a complete one. Kafka reads 131,075 bytes at a time. If both frames are in the same
-    // read, it treats the truncated frame as the end of the data.
+    // Append a truncated zstd frame to a complete one. Kafka reads 131,075 bytes at a time. If both
+    // frames are in the same read, it treats the truncated frame as the end of the data.
     let next = sizegate_test_support::inspect::make::encode(&value(random_bytes(7, 300)), 1);
     for len in [10].into_iter().chain(131_044..131_058) {
         let first = zstd(&records(&[value(random_bytes(8, len))]));
@@ -361,15 +364,17 @@ fn corners() -> Vec<Vec<u8>> {
         let skippable = [0x50u8, 0x2a, 0x4d, 0x18, 0xff, 0, 0, 0, 1];
         out.push(batch_of(Codec::Zstd, &[&first[..], &skippable].concat(), 1));
     }
-    // Vary the length of the first gzip member, so that it ends at each position near the end of Java's 8 KiB buffer.
+    // Vary the length of the first gzip member, so that it ends at each position near the end of
+    // Java's 8 KiB buffer.
     for len in 8_050..8_200 {
         let a = records(&[value(random_bytes(1, len))]);
         let b = sizegate_test_support::inspect::make::encode(&value("second"), 1);
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 2));
         out.push(batch_of(Codec::Gzip, &[gzip(&a), gzip(&b)].concat(), 1));
     }
-    // The last four bytes of a gzip payload normally give its uncompressed size. Each payload below ends in a wrong size,
-    // which is placed in the gzip trailer, in trailing garbage, or in the trailer of a second gzip member.
+    // The last four bytes of a gzip payload normally give its uncompressed size. Each payload below
+    // ends in a wrong size, which is placed in the gzip trailer, in trailing garbage, or in the
+    // trailer of a second gzip member.
     let content = [value(text(5, 30_000)), value("end")];
     let sound = gzip(&records(&content));
     for claim in [0u32, 1, 30_000, u32::MAX] {
@@ -424,7 +429,8 @@ fn corpus() -> Vec<Vec<u8>> {
                 }
                 out.push(batch_of(codec, &damaged, content.len() as i32));
             }
-            // Corrupt the records before compression too, which gives valid payloads that hold invalid records.
+            // Corrupt the records before compression too, which gives valid payloads that hold
+            // invalid records.
             for _ in 0..rounds / 4 {
                 let mut damaged = bytes.clone();
                 damage(&mut damaged, &mut dice);
@@ -489,7 +495,8 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
                 if let Some(bound) = false_bound(batch, records_bytes) {
                     differ(&format!("the upper bound {bound} is too low"));
                 }
-                // Check verdicts only for small batches, because large ones are slow in a debug build.
+                // Check verdicts only for small batches, because large ones are slow in a debug
+                // build.
                 if records_bytes < 20_000
                     && let Some(wrong) = wrong_verdict(batch, sizes, &mut scratch)
                 {
@@ -504,9 +511,10 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
         {
             differ("a consumer reads different sizes");
         }
-        // sizegate must decode every batch that a consumer can read, with two exceptions. The first is a batch that
-        // declares no records: a consumer ignores its payload, and the broker refuses it. The second is a batch whose
-        // records the broker cannot parse, because it never reaches a consumer.
+        // sizegate must decode every batch that a consumer can read, with two exceptions. The first
+        // is a batch that declares no records: a consumer ignores its payload, and the broker
+        // refuses it. The second is a batch whose records the broker cannot parse, because it never
+        // reaches a consumer.
         let is_read = kafka
             .records
             .as_ref()
@@ -525,8 +533,8 @@ fn compare(version: &str, corpus: &[Vec<u8>], lines: &[Kafka]) {
     );
 }
 
-/// Computes the upper bounds on the size of the batch's records, and returns the first that is wrongly below
-/// `records_bytes`. Such a bound would let an oversized batch pass.
+/// Computes the upper bounds on the size of the batch's records, and returns the first that is
+/// wrongly below `records_bytes`. Such a bound would let an oversized batch pass.
 fn false_bound(batch: &[u8], records_bytes: u64) -> Option<u64> {
     let codec = BatchHeader::read(batch).unwrap().codec().unwrap();
     let payload = &batch[BATCH_HEADER_BYTES..];
@@ -542,8 +550,8 @@ fn false_bound(batch: &[u8], records_bytes: u64) -> Option<u64> {
     .find(|at_most| *at_most < records_bytes)
 }
 
-/// Tests each gate separately with limits of size − 1, size and size + 1. Only the first limit should cause a violation.
-/// Returns a description of the first wrong verdict.
+/// Tests each gate separately with limits of size − 1, size and size + 1. Only the first limit
+/// should cause a violation. Returns a description of the first wrong verdict.
 fn wrong_verdict(batch: &[u8], sizes: &Sizes, scratch: &mut Scratch) -> Option<String> {
     let header = BatchHeader::read(batch).unwrap();
     let largest = |at: usize| sizes.iter().map(|sizes| sizes[at]).max().unwrap_or(0);
@@ -576,9 +584,9 @@ fn wrong_verdict(batch: &[u8], sizes: &Sizes, scratch: &mut Scratch) -> Option<S
         })
 }
 
-/// Returns whether sizegate's sizes match those that a consumer reads. A record's size may differ if its length varint is
-/// longer than necessary, because Kafka assumes the shortest encoding. sizegate counts the actual bytes, so that the record
-/// sizes add up to the total.
+/// Returns whether sizegate's sizes match those that a consumer reads. A record's size may differ
+/// if its length varint is longer than necessary, because Kafka assumes the shortest encoding.
+/// sizegate counts the actual bytes, so that the record sizes add up to the total.
 fn is_same_to_a_consumer(ours: &Sizes, records: &[[u64; 4]], estimates: &[u64]) -> bool {
     ours.len() == records.len()
         && ours.len() == estimates.len()

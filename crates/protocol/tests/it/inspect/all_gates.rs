@@ -25,8 +25,8 @@ pub fn told(over: &SizeViolation) -> (Gate, Size, Option<u32>) {
 
 #[test]
 fn each_gate_reports_its_first_oversized_record_with_the_exact_size() {
-    // The first record is exactly at the key limit and the value limit, so it passes. The next two values are so large that
-    // a decoder outputs them in many chunks.
+    // The first record is exactly at the key limit and the value limit, so it passes. The next two
+    // values are so large that a decoder outputs them in many chunks.
     let content = [
         keyed(10, 1_000),
         keyed(10, 700_000),

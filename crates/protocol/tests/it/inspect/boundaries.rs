@@ -173,7 +173,8 @@ fn a_record_far_over_its_limit_is_reported_with_a_lower_bound() {
         };
         assert!((65_536..whole as u64).contains(&bytes), "{codec}: {bytes}");
         assert_eq!(over.record.map(|record| record.index), Some(1), "{codec}");
-        // Decoding stops soon after the first violation. The margin allows for one lz4 block of up to 4 MiB.
+        // Decoding stops soon after the first violation. The margin allows for one lz4 block of up
+        // to 4 MiB.
         assert!(
             found.decoded_bytes < 8_000_000,
             "{codec}: {}",
@@ -189,8 +190,8 @@ fn the_ratio_gate_looks_at_batches_above_one_mebibyte_only() {
         ..ContentLimits::NONE
     };
     for codec in COMPRESSED {
-        // The batch header takes 61 bytes. The record takes 11 bytes in addition to its value: two lengths of three bytes
-        // each, and five fields of one byte each.
+        // The batch header takes 61 bytes. The record takes 11 bytes in addition to its value: two
+        // lengths of three bytes each, and five fields of one byte each.
         let mebibyte = batch(codec, &[value(vec![b'A'; 1024 * 1024 - 61 - 11])]);
         assert_eq!(
             measure(&mebibyte).uncompressed,

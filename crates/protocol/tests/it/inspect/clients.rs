@@ -100,7 +100,8 @@ fn every_clients_batch_measures_exactly_as_recorded() {
     });
 }
 
-/// A sink that feeds decoded bytes to a `RecordStream` in chunks of `piece_bytes` and collects the record sizes.
+/// A sink that feeds decoded bytes to a `RecordStream` in chunks of `piece_bytes` and collects the
+/// record sizes.
 struct Pieces {
     stream: RecordStream,
     piece_bytes: usize,

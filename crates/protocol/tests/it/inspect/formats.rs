@@ -152,16 +152,17 @@ fn a_repeated_xerial_header_must_have_a_version_that_java_accepts() {
 
 #[test]
 fn a_snappy_copy_may_reach_back_to_the_start_of_its_block() {
-    // The snappy block holds random bytes and then a copy of the first 64 of them. The copy has a four-byte offset, which
-    // Google's encoder never writes. The 9 MiB block is too large to decode in one piece, so it tests the sliding window.
+    // The snappy block holds random bytes and then a copy of the first 64 of them. The copy has a
+    // four-byte offset, which Google's encoder never writes. The 9 MiB block is too large to decode
+    // in one piece, so it tests the sliding window.
     for filler in [100_000usize, 3 * 1024 * 1024, 9 * 1024 * 1024] {
         let plain = random_bytes(7, filler);
         let record_head = records(&[value(plain.clone())]);
         let mut record = record_head.clone();
         let tail = &plain[..64];
         record.extend(records(&[value(tail.to_vec())]));
-        // Encode three snappy elements: a literal for everything before the second record's value, a copy for that value,
-        // and a literal for the last byte (the header count).
+        // Encode three snappy elements: a literal for everything before the second record's value,
+        // a copy for that value, and a literal for the last byte (the header count).
         let copied_at = record.len() - 65;
         let offset = copied_at - (record_head.len() - 1 - filler);
         let mut block = unsigned(record.len());
@@ -352,7 +353,8 @@ fn zstd_frames_that_are_truncated_or_followed_by_garbage_do_not_decode() {
     }
 }
 
-/// Covers every deflate block type. Also covers Huffman codes that are too long for the decoder's lookup table.
+/// Covers every deflate block type. Also covers Huffman codes that are too long for the decoder's
+/// lookup table.
 #[test]
 fn scanning_gzip_symbols_gives_the_exact_size_for_every_block_type() {
     use flate2::Compression;

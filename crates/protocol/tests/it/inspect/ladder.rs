@@ -1,4 +1,5 @@
-//! Tests that inspection uses the cheapest method that can prove a verdict, and skips the more expensive methods.
+//! Tests that inspection uses the cheapest method that can prove a verdict, and skips the more
+//! expensive methods.
 
 use std::assert_matches;
 
@@ -201,7 +202,8 @@ fn a_decode_that_exhausts_its_budget_is_unfinished_and_can_be_retried() {
             "{codec}"
         );
         let expected = if codec == Codec::Snappy {
-            // A snappy block declares its size and the decoder enforces it, so the size is exact without a full decode.
+            // A snappy block declares its size and the decoder enforces it, so the size is exact
+            // without a full decode.
             Size::Exact(61 + records(&content).len() as u64)
         } else {
             Size::AtLeast(61 + 256 * 1024 + 1)

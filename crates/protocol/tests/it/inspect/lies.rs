@@ -1,5 +1,5 @@
-//! Tests batches that declare wrong sizes or counts. Inspection must either measure the actual content or report the batch
-//! as undecodable.
+//! Tests batches that declare wrong sizes or counts. Inspection must either measure the actual
+//! content or report the batch as undecodable.
 
 use std::assert_matches;
 
@@ -238,9 +238,9 @@ fn the_largest_of_a_hundred_thousand_tiny_records_is_found() {
     }
 }
 
-/// zstd checks a frame's declared size only at the last block, and skips the check if that block is empty. The test covers
-/// both cases. If the last block is empty, Kafka accepts the frame. Otherwise, Kafka refuses it, but only after decoding
-/// all of it.
+/// zstd checks a frame's declared size only at the last block, and skips the check if that block is
+/// empty. The test covers both cases. If the last block is empty, Kafka accepts the frame.
+/// Otherwise, Kafka refuses it, but only after decoding all of it.
 #[test]
 fn a_zstd_frame_cannot_evade_a_limit_by_understating_its_size() {
     let long = records(&[value(vec![0; 30_000_000])]);

@@ -51,7 +51,8 @@ fn some_record() -> impl Strategy<Value = Record> {
     })
 }
 
-/// Generates either no limit or a limit in the range `about`. Callers choose a range close to the sizes of the generated records.
+/// Generates either no limit or a limit in the range `about`. Callers choose a range close to the
+/// sizes of the generated records.
 fn some_limit(about: std::ops::Range<u64>) -> impl Strategy<Value = Option<u64>> {
     proptest::option::of(about)
 }

@@ -1,4 +1,5 @@
-//! Tests near-limit reporting for every gate and codec, with sizes around half of the limit and at the limit.
+//! Tests near-limit reporting for every gate and codec, with sizes around half of the limit and at
+//! the limit.
 
 use sizegate_protocol::inspect::{ContentLimits, InspectOptions, InspectVerdict};
 use sizegate_protocol::vocabulary::{Codec, Gate};
@@ -6,7 +7,8 @@ use sizegate_test_support::inspect::make::{batch, inspect_with, records, text, v
 
 use super::boundaries::{content, limit, sizes};
 
-/// A fraction of a limit. Sizes above it count as near the limit. 0.5 is exact in binary, so rounding cannot affect a result.
+/// A fraction of a limit. Sizes above it count as near the limit. 0.5 is exact in binary, so
+/// rounding cannot affect a result.
 const HALF: f64 = 0.5;
 
 fn near(batch: &[u8], limits: &ContentLimits) -> (Vec<Gate>, InspectVerdict) {
@@ -14,7 +16,8 @@ fn near(batch: &[u8], limits: &ContentLimits) -> (Vec<Gate>, InspectVerdict) {
     (found.near.gates().collect(), found.finding)
 }
 
-/// Asserts that `gate` is reported as near for limits from `size` to `2 * size - 1`, and not for larger limits.
+/// Asserts that `gate` is reported as near for limits from `size` to `2 * size - 1`, and not for
+/// larger limits.
 fn assert_near_at(batch: &[u8], gate: Gate, size: u64, limits: impl Fn(u64) -> ContentLimits) {
     for (limit_bytes, is_near) in [
         (size, true),
@@ -53,7 +56,8 @@ fn a_record_is_near_each_gate_above_its_share_of_the_limit() {
 #[test]
 fn a_single_record_batch_is_reported_near_the_limit_with_any_proof() {
     for value_bytes in [100u64, 5_000] {
-        // The terms are the length, attributes, timestamp delta, offset delta, key length, value length, value and header count.
+        // The terms are the length, attributes, timestamp delta, offset delta, key length, value
+        // length, value and header count.
         let record = 2 + 1 + 1 + 1 + 1 + 2 + value_bytes + 1;
         for &codec in Codec::ALL {
             let batch = batch(codec, &[value(text(1, value_bytes as usize))]);
@@ -144,8 +148,8 @@ fn all_gates_near_their_limit_are_reported_together() {
     }
 }
 
-/// If the headers already prove the verdict, the batch is decoded only for the near-limit check. That check is optional, so
-/// the verdict remains valid if the decode runs out of budget.
+/// If the headers already prove the verdict, the batch is decoded only for the near-limit check.
+/// That check is optional, so the verdict remains valid if the decode runs out of budget.
 #[test]
 fn exhausting_the_budget_in_a_near_limit_check_does_not_change_the_verdict() {
     for &codec in Codec::ALL {

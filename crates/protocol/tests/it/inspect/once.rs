@@ -1,4 +1,5 @@
-//! Tests that a batch is decoded at most once, and that the choice of decoder does not change its verdict.
+//! Tests that a batch is decoded at most once, and that the choice of decoder does not change its
+//! verdict.
 
 use std::assert_matches;
 
@@ -27,7 +28,8 @@ fn content(count: i32) -> Vec<u8> {
     records(&values)
 }
 
-/// Inspects a batch. Returns the result and the number of bytes that the decoders produced, including discarded bytes.
+/// Inspects a batch. Returns the result and the number of bytes that the decoders produced,
+/// including discarded bytes.
 fn counted(batch: &[u8], effort: InspectOptions) -> (Inspection, u64) {
     let header = BatchHeader::read(batch).unwrap();
     let mut scratch = Scratch::new();
@@ -35,8 +37,8 @@ fn counted(batch: &[u8], effort: InspectOptions) -> (Inspection, u64) {
     (found, scratch.decoders().produced_bytes())
 }
 
-/// Compresses `content` with every codec. Also returns two layouts that the Go clients and librdkafka write: lz4 with 4 MiB
-/// blocks, and raw snappy.
+/// Compresses `content` with every codec. Also returns two layouts that the Go clients and
+/// librdkafka write: lz4 with 4 MiB blocks, and raw snappy.
 fn payloads(content: &[u8]) -> Vec<(Codec, Vec<u8>)> {
     let large_blocks = FrameInfo::new().block_size(BlockSize::Max4MB);
     let mut payloads = COMPRESSED
@@ -130,8 +132,8 @@ fn a_later_gzip_member_with_the_same_size_as_the_first_is_decoded() {
     let mut values = vec![value(text(1, 100)); 800];
     values.push(value(text(2, 70_000)));
     let content = records(&values);
-    // The first and last gzip members hold equally many bytes. The size at the end of the payload therefore matches the
-    // first member, which could be mistaken for the only one.
+    // The first and last gzip members hold equally many bytes. The size at the end of the payload
+    // therefore matches the first member, which could be mistaken for the only one.
     let (first, rest) = content.split_at(content.len() / 2);
     let (odd, last) = rest.split_at(content.len() % 2);
     let payload = [gzip(first), gzip(odd), gzip(last)].concat();

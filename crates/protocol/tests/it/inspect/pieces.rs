@@ -139,7 +139,8 @@ proptest! {
                 prop_assert!(bound.at_most >= length, "{} {:?}", codec, bound);
                 prop_assert!(!bound.is_exact || bound.at_most == length, "{} {:?}", codec, bound);
             }
-            // If the ceiling equals the actual size, a scan returns exactly that size. Snappy and zstd have no scan.
+            // If the ceiling equals the actual size, a scan returns exactly that size. Snappy and
+            // zstd have no scan.
             if let Some(bound) = scanned_bound(codec, &payload, length) {
                 prop_assert_eq!(bound.at_most, length, "{}", codec);
             } else {
@@ -219,8 +220,8 @@ proptest! {
 
 #[test]
 fn a_wrong_record_length_is_tolerated_only_in_a_compressed_batch() {
-    // The broker parses the records of a compressed batch field by field (`DefaultRecord.readPartiallyFrom`), so it accepts
-    // a record that declares a wrong length.
+    // The broker parses the records of a compressed batch field by field
+    // (`DefaultRecord.readPartiallyFrom`), so it accepts a record that declares a wrong length.
     let body = body(&sizegate_test_support::inspect::make::value("five!"), 0);
     for declared in [0, body.len() as i64 - 1, body.len() as i64 + 1, 1 << 30] {
         let bytes = [varint(declared), body.clone()].concat();

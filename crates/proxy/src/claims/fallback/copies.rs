@@ -1,5 +1,5 @@
-//! Copies tickets that the broker may archive for a share group. Unlike a lost value's record, a copy does not make other
-//! consumers skip the original.
+//! Copies tickets that the broker may archive for a share group. Unlike a lost value's record, a
+//! copy does not make other consumers skip the original.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;

@@ -8,21 +8,24 @@ use tokio::time::Instant;
 use super::verdict::Upload;
 use crate::connection::timers::STALL_CHECK_INTERVAL;
 
-/// A peer that resumes after a pause of this length reads in bursts. A steady reader can look like that too, because TCP
-/// reopens its window in steps: on loopback, one that reads 32 kB/s accepts nothing for up to twelve seconds.
+/// A peer that resumes after a pause of this length reads in bursts. A steady reader can look like
+/// that too, because TCP reopens its window in steps: on loopback, one that reads 32 kB/s accepts
+/// nothing for up to twelve seconds.
 const BURST_PAUSE: Duration = Duration::from_millis(1_500);
 
 /// The progress of a peer that has bytes to read.
 #[derive(Default)]
 pub(super) struct Reading {
-    /// While the peer blocks the connection: a count of bytes, and the check at which it was first seen.
+    /// While the peer blocks the connection: a count of bytes, and the check at which it was first
+    /// seen.
     blocked: Option<(u64, Instant)>,
     /// Whether the peer has ever resumed after [`BURST_PAUSE`].
     pub has_bursts: bool,
 }
 
 impl Reading {
-    /// Returns the time since which the peer has made no progress, if it has made none since the last check.
+    /// Returns the time since which the peer has made no progress, if it has made none since the
+    /// last check.
     pub(super) fn stalled_since(
         &mut self,
         is_blocking: bool,
@@ -40,8 +43,9 @@ impl Reading {
 
 /// The progress of one incomplete request.
 ///
-/// Time is counted in checks, and a check is made only while the client is being read. Time spent waiting for sizegate or
-/// for a broker therefore never counts, even if the whole process was paused.
+/// Time is counted in checks, and a check is made only while the client is being read. Time spent
+/// waiting for sizegate or for a broker therefore never counts, even if the whole process was
+/// paused.
 #[derive(Debug, Default)]
 pub(in crate::connection) struct Sending {
     checks: u32,
@@ -82,8 +86,8 @@ impl Sending {
 mod tests {
     use super::*;
 
-    /// Checks a client's progress every 100 ms, and returns whether the client counts as reading in bursts. `reads` lists
-    /// the checks at which the client has accepted more bytes.
+    /// Checks a client's progress every 100 ms, and returns whether the client counts as reading in
+    /// bursts. `reads` lists the checks at which the client has accepted more bytes.
     fn has_bursts(reads: &[u32]) -> bool {
         let mut progress = Reading::default();
         let start = Instant::now();

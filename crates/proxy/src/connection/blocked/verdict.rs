@@ -1,4 +1,5 @@
-//! Decides when a blocked connection is closed. [`verdict`] has every rule, and `docs/reference/errors.md` lists them for users.
+//! Decides when a blocked connection is closed. [`verdict`] has every rule, and
+//! `docs/reference/errors.md` lists them for users.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -9,21 +10,27 @@ use crate::pipeline::{Close, Flow};
 
 /// The default `request.timeout.ms` of Kafka's clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time for a frame's first twelve bytes. They fit into one segment, and no client has a reason to split them.
+/// The time for a frame's first twelve bytes. They fit into one segment, and no client has a reason
+/// to split them.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest silence within a request: about a second, in which TCP retransmits a lost segment twice.
+/// The longest silence within a request: about a second, in which TCP retransmits a lost segment
+/// twice.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(800);
-/// The time for 64 KiB of a request. At a slower rate, a few hundred KiB would outlast [`REQUEST_TIMEOUT`].
+/// The time for 64 KiB of a request. At a slower rate, a few hundred KiB would outlast
+/// [`REQUEST_TIMEOUT`].
 const TRICKLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a whole request, after which its client has timed out.
 const UPLOAD_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time for which a client may read nothing, unless it is known to read in bursts.
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// A close looks like a half-close, whose client still expects responses, so a broker that makes progress is not cut off.
+/// A close looks like a half-close, whose client still expects responses, so a broker that makes
+/// progress is not cut off.
 const ABANDONED_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time for which a drain keeps a connection whose client can repeat all that it still waits for.
+/// The time for which a drain keeps a connection whose client can repeat all that it still waits
+/// for.
 pub(in crate::connection) const REPEATABLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time for which a peer at a broker's former address may stay silent. Nothing may be listening there any more.
+/// The time for which a peer at a broker's former address may stay silent. Nothing may be listening
+/// there any more.
 const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of a connection at one check. A duration is zero unless that wait is in progress.
@@ -41,18 +48,21 @@ pub(in crate::connection) struct Blocked {
     /// Whether the client has ever resumed reading after a pause.
     pub reads_in_bursts: bool,
     pub client: ClientState,
-    /// The time for which the broker has accepted nothing, and the part of that after its announced throttle time.
+    /// The time for which the broker has accepted nothing, and the part of that after its announced
+    /// throttle time.
     pub unaccepted: Duration,
     pub unaccepted_unthrottled: Duration,
     /// The time for which a drain has waited only for requests that the client can repeat.
     pub repeatable: Duration,
     /// Whether a request waits for the memory of its frame.
     pub awaits_memory: bool,
-    /// Whether others wait for the memory of the frame that is arriving, of a queued request, or of anything.
+    /// Whether others wait for the memory of the frame that is arriving, of a queued request, or of
+    /// anything.
     pub is_upload_contended: bool,
     pub is_queue_contended: bool,
     pub is_contended: bool,
-    /// Whether the sockets of all connections exceed the memory limit, and the budget has selected this one.
+    /// Whether the sockets of all connections exceed the memory limit, and the budget has selected
+    /// this one.
     pub is_evicted: bool,
     /// Whether the connection's broker has changed its address.
     pub is_at_old_address: bool,
@@ -79,7 +89,8 @@ impl Blocked {
     }
 }
 
-/// Returns whether the connection continues, is closed at once, or is closed after its outstanding responses.
+/// Returns whether the connection continues, is closed at once, or is closed after its outstanding
+/// responses.
 pub(in crate::connection) fn verdict(blocked: &Blocked, idle_timeout: Duration) -> Flow {
     let has_closed = blocked.client == ClientState::Closed;
     let unread_timeout = if blocked.reads_in_bursts {
@@ -150,7 +161,8 @@ mod tests {
         let stalled = "stalled after its responses";
         #[rustfmt::skip]
         let table: [(Change, Wait, u64, &str, bool); 12] = [
-            // Columns: condition, wait, timeout in ms, outcome, and whether the connection stays open without the condition.
+            // Columns: condition, wait, timeout in ms, outcome, and whether the connection stays
+            // open without the condition.
             (uploading, |b| &mut b.upload.since_last_byte, 800, stalled, true),
             (uploading, |b| &mut b.upload.since_last_64_kib, 10_000, stalled, true),
             (uploading, |b| &mut b.upload.total, 60_000, stalled, true),

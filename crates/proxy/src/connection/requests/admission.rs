@@ -1,7 +1,8 @@
-//! Establishes who the client is and which broker it has reached, before its first request is handled.
+//! Establishes who the client is and which broker it has reached, before its first request is
+//! handled.
 //!
-//! Invariant: a client does not learn that its login has succeeded until the connection is known to lead to the right broker,
-//! so closing a substitute loses no record.
+//! Invariant: a client does not learn that its login has succeeded until the connection is known to
+//! lead to the right broker, so closing a substitute loses no record.
 
 use sizegate_protocol::wire::api::FrameHead;
 
@@ -13,7 +14,8 @@ use crate::pipeline::Close;
 use crate::produce::ProduceHandler;
 use crate::topics::TopicCache;
 
-/// Returns whether a request may start on a connection that is not admitted yet. If not, a probe is in flight.
+/// Returns whether a request may start on a connection that is not admitted yet. If not, a probe is
+/// in flight.
 #[cold]
 pub(super) fn admit(head: &FrameHead, plan: RequestPlan, link: &mut Link) -> bool {
     let handler = Handler::of(head.api_key);
@@ -21,7 +23,8 @@ pub(super) fn admit(head: &FrameHead, plan: RequestPlan, link: &mut Link) -> boo
         return true;
     }
     let is_inspected = plan != RequestPlan::Stream;
-    // The client is about to connect to a broker that the response names, and the response does not name its cluster.
+    // The client is about to connect to a broker that the response names, and the response does not
+    // name its cluster.
     let names_brokers = handler == Handler::Addresses;
     let lacks_id = handler == Handler::Metadata && head.api_version < FIRST_WITH_CLUSTER_ID;
     let needs_probe = (names_brokers && link.ctx.shared.cluster.learns_addresses_from_clients())
@@ -45,8 +48,8 @@ fn admit_after(needs_probe: bool, is_inspected: bool, link: &mut Link) -> bool {
     is_admitted
 }
 
-/// Gives the connection the limits of its broker, if that was unknown when the client connected. No request has used any
-/// limits yet.
+/// Gives the connection the limits of its broker, if that was unknown when the client connected. No
+/// request has used any limits yet.
 fn adopt_broker(link: &mut Link) {
     if link.ctx.node_id.is_none()
         && let Some(node_id) = link.upstream.node_id(&link.ctx.shared)
@@ -57,7 +60,8 @@ fn adopt_broker(link: &mut Link) {
     }
 }
 
-/// Sends the response that completes a login, if there is one. Returns `false` if a probe must be answered first.
+/// Sends the response that completes a login, if there is one. Returns `false` if a probe must be
+/// answered first.
 #[cold]
 pub(super) fn complete_login(link: &mut Link) -> bool {
     let is_doubtful =

@@ -1,7 +1,9 @@
-//! Stops reading requests when the proxy shuts down, or when the session's broker has changed its address.
+//! Stops reading requests when the proxy shuts down, or when the session's broker has changed its
+//! address.
 //!
-//! Invariant: a request that has started is completed, and no other one starts. The exception is a producer with `acks=0`, which
-//! will not send its requests again. Those that it has written may still be in its own socket, so the drain reads ahead.
+//! Invariant: a request that has started is completed, and no other one starts. The exception is a
+//! producer with `acks=0`, which will not send its requests again. Those that it has written may
+//! still be in its own socket, so the drain reads ahead.
 
 use std::time::{Duration, Instant};
 
@@ -13,10 +15,11 @@ use crate::connection::link::Link;
 use crate::memory::budget::UNRESERVED_BYTES;
 use crate::pipeline::{ClientKind, Close};
 
-/// The most that is read beyond the bytes that had arrived. It is twice Linux's largest default send buffer (`tcp_wmem`).
+/// The most that is read beyond the bytes that had arrived. It is twice Linux's largest default
+/// send buffer (`tcp_wmem`).
 const READ_AHEAD_BYTES: usize = 8 * 1024 * 1024;
-/// The number of checks that must find the socket empty, which take a second. One is not enough, because a socket is also empty
-/// for a round trip after its window has reopened.
+/// The number of checks that must find the socket empty, which take a second. One is not enough,
+/// because a socket is also empty for a round trip after its window has reopened.
 const MAX_EMPTY_CHECKS: u32 = 10;
 
 /// The progress of a drain on one connection.
@@ -26,7 +29,8 @@ pub(super) struct Drain {
     empty_checks: u32,
     /// Whether that producer has had its share of bytes or of time.
     is_over: bool,
-    /// The last time at which the client waited for something that it cannot repeat, or else the start of the drain.
+    /// The last time at which the client waited for something that it cannot repeat, or else the
+    /// start of the drain.
     needed_at: Instant,
 }
 
@@ -58,7 +62,8 @@ impl Requests {
         self.drain.is_some()
     }
 
-    /// Makes a check of a drain. `is_needed` tells whether the client waits for something that it cannot repeat.
+    /// Makes a check of a drain. `is_needed` tells whether the client waits for something that it
+    /// cannot repeat.
     pub(in crate::connection) fn check_drain(&mut self, link: &Link, is_needed: bool) {
         // Without a Produce request so far, no bytes can be held back for a slow broker.
         let is_starved = self.is_reading(link)
@@ -82,7 +87,8 @@ impl Requests {
             .map(|drain| clock::since(drain.needed_at))
     }
 
-    /// Returns whether the next request may not start, because of a drain or of a failure that only a close can report.
+    /// Returns whether the next request may not start, because of a drain or of a failure that only
+    /// a close can report.
     #[inline]
     pub(super) fn is_finished(&self, link: &Link) -> bool {
         let is_drained =

@@ -1,4 +1,5 @@
-//! Recognises the start of the next frame: a Kafka request, a raw SASL token, or something that ends the connection.
+//! Recognises the start of the next frame: a Kafka request, a raw SASL token, or something that
+//! ends the connection.
 
 use sizegate_protocol::wire::api::{self, FrameHead, MIN_REQUEST_BYTES, PREFIX_BYTES};
 
@@ -23,12 +24,14 @@ pub(super) enum Framing {
 pub(super) enum FrameStart {
     /// A request, or a raw token that is read like one.
     Request(FrameHead),
-    /// An unread raw token of this size, including its length prefix. `head` holds its first bytes, if it has enough of them.
+    /// An unread raw token of this size, including its length prefix. `head` holds its first bytes,
+    /// if it has enough of them.
     Token { head: FrameHead, frame_bytes: usize },
 }
 
 impl Framing {
-    /// Returns the frame that `input` starts with, `None` if too little has arrived, or the reason to close the connection.
+    /// Returns the frame that `input` starts with, `None` if too little has arrived, or the reason
+    /// to close the connection.
     pub(super) fn next(
         self,
         input: &[u8],
@@ -52,7 +55,8 @@ impl Framing {
                 frame_bytes: PREFIX_BYTES.saturating_add(length as usize),
             }));
         }
-        // Reject an impossible or oversized frame before its head is complete, because the rest may never arrive.
+        // Reject an impossible or oversized frame before its head is complete, because the rest may
+        // never arrive.
         if self == Self::Unknown
             && let Some(protocol) = api::foreign_protocol(*prefix)
         {
@@ -101,9 +105,10 @@ fn api_key(input: &[u8]) -> Option<i16> {
     api_key.map(|key| i16::from_be_bytes(*key))
 }
 
-/// Returns whether a frame could be a request that sizegate parses, or whose response it rewrites. Such a frame is never
-/// treated as a token, so that nothing bypasses the gates. Other API keys cannot be told from tokens: a PLAIN token starts
-/// with a zero byte and the user name, which looks like many requests.
+/// Returns whether a frame could be a request that sizegate parses, or whose response it rewrites.
+/// Such a frame is never treated as a token, so that nothing bypasses the gates. Other API keys
+/// cannot be told from tokens: a PLAIN token starts with a zero byte and the user name, which looks
+/// like many requests.
 fn could_be_inspected(head: &FrameHead) -> bool {
     api::highest_version(head.api_key).is_some() && (0..=99).contains(&head.api_version)
 }

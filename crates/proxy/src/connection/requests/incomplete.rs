@@ -1,5 +1,5 @@
-//! Chooses how an incomplete request continues: streamed after an early verdict, buffered in reserved memory, or streamed
-//! unmeasured if there is no memory and no rule to enforce.
+//! Chooses how an incomplete request continues: streamed after an early verdict, buffered in
+//! reserved memory, or streamed unmeasured if there is no memory and no rule to enforce.
 
 use sizegate_protocol::wire::api::FrameHead;
 use sizegate_protocol::wire::produce::RequestStart;
@@ -16,7 +16,8 @@ use crate::pipeline::Close;
 use crate::produce::{HeaderVerdict, StreamedProduce, workspace_bytes};
 
 impl Requests {
-    /// Handles an incomplete request that was planned for buffering. Returns `true` if it is not buffered after all.
+    /// Handles an incomplete request that was planned for buffering. Returns `true` if it is not
+    /// buffered after all.
     pub(super) fn on_partial(
         &mut self,
         handler: Handler,
@@ -29,7 +30,8 @@ impl Requests {
         let early = match self.state.early_verdict() {
             early @ EarlyVerdict::Impossible => early,
             early @ EarlyVerdict::NeedsBytes(bytes) if arrived_bytes < bytes => early,
-            // A short remainder arrives soon, so the frame is buffered even if only its headers were awaited so far.
+            // A short remainder arrives soon, so the frame is buffered even if only its headers
+            // were awaited so far.
             _ if handler != Handler::Produce || remaining_bytes < MIN_REQUEST_SPLICE_BYTES => {
                 EarlyVerdict::Impossible
             }
@@ -94,7 +96,8 @@ impl Requests {
         queue.hold(lease);
     }
 
-    /// Reserves memory for a whole frame, or starts waiting for it. Returns `true` if the frame is streamed instead.
+    /// Reserves memory for a whole frame, or starts waiting for it. Returns `true` if the frame is
+    /// streamed instead.
     fn reserve(
         &mut self,
         handler: Handler,
@@ -124,7 +127,8 @@ impl Requests {
             self.start_buffering(frame_bytes, early, lease, link);
             return false;
         }
-        // Queued requests may still wait for the large pool, which this connection must not hold meanwhile.
+        // Queued requests may still wait for the large pool, which this connection must not hold
+        // meanwhile.
         if produce.has_queued() {
             self.state = State::AwaitingQueue;
             return false;

@@ -17,29 +17,34 @@ use crate::pipeline::Close;
 
 /// A remainder up to this size is copied out of the worker's buffer at once.
 const MAX_COPIED_BYTES: usize = 4096;
-/// The largest mmap threshold that `sizegate run` sets for glibc. A smaller allocation may be placed in the heap.
+/// The largest mmap threshold that `sizegate run` sets for glibc. A smaller allocation may be
+/// placed in the heap.
 const MAX_HEAP_BYTES: usize = 2 * 1024 * 1024;
 
 /// The client's unprocessed bytes.
 pub(super) struct Input {
     /// Part of a frame, or the frames behind one that is blocked.
     pub bytes: BytesMut,
-    /// The time at which the first of them was read. For the parts of a split request, it is that request's start.
+    /// The time at which the first of them was read. For the parts of a split request, it is that
+    /// request's start.
     pub started: Instant,
-    /// The time of the last read. Only an incomplete frame causes a read, so every frame behind the first began at that time.
+    /// The time of the last read. Only an incomplete frame causes a read, so every frame behind the
+    /// first began at that time.
     pub read_at: Instant,
     /// The size of the allocation that `bytes` is a part of.
     pub allocated_bytes: usize,
     /// The charge for the buffer while it has no reservation.
     pub lease: Lease,
-    /// Whether to read only the headers of the next frame, because the last one was spliced and this one probably will be.
+    /// Whether to read only the headers of the next frame, because the last one was spliced and
+    /// this one probably will be.
     pub should_peek: bool,
     /// Whether the last read was limited in that way.
     pub was_peek: bool,
-    /// The size of the last frame if it exceeded one read, or 0. The next frame is likely to be as large, so it is read in
-    /// one piece into a buffer that can hold it.
+    /// The size of the last frame if it exceeded one read, or 0. The next frame is likely to be as
+    /// large, so it is read in one piece into a buffer that can hold it.
     pub expected_bytes: usize,
-    /// Whether the socket has returned `Pending` in this poll, so that new bytes will wake the task.
+    /// Whether the socket has returned `Pending` in this poll, so that new bytes will wake the
+    /// task.
     pub is_exhausted: bool,
     /// Whether the frame at the start of `bytes` is listed in the connection's trace.
     pub is_traced: bool,
@@ -114,7 +119,8 @@ impl Input {
         let reserved_bytes = state.reserved_bytes();
         self.was_peek = self.should_peek && bytes.is_empty() && matches!(state, State::Head { .. });
         let max_bytes = match reserved_bytes {
-            // Stop at the end of a large frame: the next one would need as much room again, or could be spliced.
+            // Stop at the end of a large frame: the next one would need as much room again, or
+            // could be spliced.
             Some(frame_bytes) if frame_bytes > READ_BYTES || self.should_peek => {
                 frame_bytes.saturating_sub(bytes.len())
             }
@@ -142,8 +148,9 @@ impl Input {
         Poll::Ready(Ok(read))
     }
 
-    /// Minimises the memory that is held between reads: returns an empty buffer to the worker, and moves a remainder
-    /// out of a large buffer unless it is about to be used. A buffer without a reservation counts as backlog.
+    /// Minimises the memory that is held between reads: returns an empty buffer to the worker, and
+    /// moves a remainder out of a large buffer unless it is about to be used. A buffer without a
+    /// reservation counts as backlog.
     pub(super) fn trim(&mut self, state: &State, budget: &Arc<Budget>, is_memory_low: bool) {
         let bytes = self.bytes.len();
         if bytes == 0 {
@@ -164,7 +171,8 @@ impl Input {
         }
     }
 
-    /// Makes room for a whole frame whose memory is reserved. Returns the charge for the rest of a larger buffer.
+    /// Makes room for a whole frame whose memory is reserved. Returns the charge for the rest of a
+    /// larger buffer.
     pub(super) fn reserve(
         &mut self,
         frame_bytes: usize,
@@ -200,8 +208,9 @@ impl Input {
     }
 }
 
-/// Returns a buffer whose pages go back to the system when it is freed. In the heap, small frames that once filled the large
-/// pool would stay resident next to the large frames that fill it later. glibc keeps a mapped allocation mapped when it shrinks.
+/// Returns a buffer whose pages go back to the system when it is freed. In the heap, small frames
+/// that once filled the large pool would stay resident next to the large frames that fill it later.
+/// glibc keeps a mapped allocation mapped when it shrinks.
 #[cold]
 fn allocate_outside_heap(bytes: usize) -> Borrowed {
     let mut buffer = Vec::<u8>::with_capacity(MAX_HEAP_BYTES);

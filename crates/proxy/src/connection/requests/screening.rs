@@ -1,7 +1,9 @@
-//! Keeps out the clients that a broker would serve only because it sees sizegate's certificate or address.
+//! Keeps out the clients that a broker would serve only because it sees sizegate's certificate or
+//! address.
 //!
-//! Invariant: before a client has passed, only ApiVersions, SASL requests and the tokens of mechanisms that sizegate reads
-//! reach the broker. A raw token of any other mechanism is indistinguishable from a request, so it is treated as one.
+//! Invariant: before a client has passed, only ApiVersions, SASL requests and the tokens of
+//! mechanisms that sizegate reads reach the broker. A raw token of any other mechanism is
+//! indistinguishable from a request, so it is treated as one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,7 +27,8 @@ pub(super) enum Screening {
 }
 
 impl Screening {
-    /// Screens the client before a request that needs a login. Returns the state in which the request must wait, if any.
+    /// Screens the client before a request that needs a login. Returns the state in which the
+    /// request must wait, if any.
     #[cold]
     pub(super) fn advance(&mut self, link: &Link) -> Result<Option<State>, Close> {
         if *self == Self::Passed {
@@ -52,8 +55,9 @@ impl Screening {
     }
 }
 
-/// Returns the state in which a connection waits until a new replica has read the ACLs and the declared families, or `None`
-/// if it need not wait. The families matter because a member inherits the rule of its main topic.
+/// Returns the state in which a connection waits until a new replica has read the ACLs and the
+/// declared families, or `None` if it need not wait. The families matter because a member inherits
+/// the rule of its main topic.
 fn first_wait(link: &Link) -> Option<State> {
     let shared = &link.ctx.shared;
     let address = link.ctx.client.address.ip();

@@ -15,7 +15,8 @@ use crate::pipeline::Close;
 pub(super) struct Splitting {
     pub head: FrameHead,
     splitter: Splitter,
-    /// The client's bytes that the splitter has not consumed. In the end, they belong to the next requests.
+    /// The client's bytes that the splitter has not consumed. In the end, they belong to the next
+    /// requests.
     pub received: BytesMut,
     /// The splitter's output that has not been read.
     ready: Bytes,
@@ -52,8 +53,8 @@ impl Splitting {
         self.received.capacity().saturating_add(UNRESERVED_BYTES)
     }
 
-    /// Appends up to `max_bytes` of the parts to `buffer` without growing it. Yields 0 after the last part, or at the end of
-    /// the stream.
+    /// Appends up to `max_bytes` of the parts to `buffer` without growing it. Yields 0 after the
+    /// last part, or at the end of the stream.
     pub(super) fn poll_read(
         &mut self,
         client: &mut Stream,

@@ -22,19 +22,22 @@ use crate::produce::{OversizedFrame, StreamedProduce, UnbufferedProduce};
 /// any state ── end of input, error ──► Stopped            AwaitingHandler, AwaitingSasl
 /// ```
 ///
-/// `Buffering` also leads to `Passing` once the last batch header has arrived. The parts of a split request pass through
-/// these states as if the client had sent them.
+/// `Buffering` also leads to `Passing` once the last batch header has arrived. The parts of a split
+/// request pass through these states as if the client had sent them.
 ///
-/// A frame that arrives in one read goes from `Head` directly to its handler. The client is not read in any `Awaiting` state.
+/// A frame that arrives in one read goes from `Head` directly to its handler. The client is not
+/// read in any `Awaiting` state.
 pub(super) enum State {
     /// The next frame has not started, or its head is incomplete.
     Head {
         /// The time at which an incomplete head was first seen.
         since: Option<Instant>,
     },
-    /// The control plane is reading the ACLs that deny hosts, or the declared families, for the first time.
+    /// The control plane is reading the ACLs that deny hosts, or the declared families, for the
+    /// first time.
     AwaitingCluster(Pin<Box<dyn Future<Output = ()> + Send>>),
-    /// A probe will show whether the broker has accepted the client's login, and whether it is the right broker.
+    /// A probe will show whether the broker has accepted the client's login, and whether it is the
+    /// right broker.
     AwaitingLogin,
     /// The broker has not answered the last SASL message.
     AwaitingSasl,
@@ -69,7 +72,8 @@ pub(super) enum Passed {
     Opaque,
     /// A Produce request that was accepted before its end.
     Streamed(StreamedProduce),
-    /// A Produce request that is too large to buffer. It is forwarded or skipped, as its batch header has decided.
+    /// A Produce request that is too large to buffer. It is forwarded or skipped, as its batch
+    /// header has decided.
     Unbuffered(Box<UnbufferedProduce>),
 }
 

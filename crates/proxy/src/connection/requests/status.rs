@@ -24,8 +24,8 @@ impl Requests {
         }
     }
 
-    /// Returns whether a request waits for memory, the ACLs or its handler. A login probe does not count, because it is a
-    /// request in flight and has that timeout.
+    /// Returns whether a request waits for memory, the ACLs or its handler. A login probe does not
+    /// count, because it is a request in flight and has that timeout.
     pub(in crate::connection) const fn is_waiting(&self) -> bool {
         self.turns.is_waiting()
             || matches!(
@@ -63,7 +63,8 @@ impl Requests {
         }
     }
 
-    /// Returns whether the client's next bytes would be read at once, so that only the client is to blame for a pause.
+    /// Returns whether the client's next bytes would be read at once, so that only the client is to
+    /// blame for a pause.
     pub(super) fn is_reading(&self, link: &Link) -> bool {
         link.out.to_broker.is_empty() && !self.state.is_blocked() && self.can_read(link)
     }

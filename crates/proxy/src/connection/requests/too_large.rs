@@ -1,8 +1,8 @@
 //! Handles a Produce request that is too large to buffer, or too large for the broker.
 //!
-//! A request with several partitions is split, and the responses to its parts are merged. The parts of a request with
-//! `acks=0` have responses too, which its client does not see. A single batch that is too large to buffer is evaluated by its
-//! header, and then forwarded or skipped.
+//! A request with several partitions is split, and the responses to its parts are merged. The parts
+//! of a request with `acks=0` have responses too, which its client does not see. A single batch
+//! that is too large to buffer is evaluated by its header, and then forwarded or skipped.
 
 use sizegate_protocol::wire::api::{FrameHead, frame_client_id};
 use sizegate_protocol::wire::produce::RequestStart;

@@ -10,7 +10,8 @@ use crate::connection::link::Link;
 use crate::connection::trace::{self, Trace};
 
 impl Requests {
-    /// Lists the frame at the start of the input if requests are logged, once however often it is examined.
+    /// Lists the frame at the start of the input if requests are logged, once however often it is
+    /// examined.
     #[inline]
     pub(super) fn trace_frame(&mut self, link: &mut Link) {
         if trace::is_enabled() || link.out.trace.is_some() {

@@ -76,7 +76,8 @@ impl Responses {
                 link.to_client.set_more(true);
             }
         }
-        // Queued bytes keep the worker's buffer alive, unless they were copied out because memory is low.
+        // Queued bytes keep the worker's buffer alive, unless they were copied out because memory
+        // is low.
         if !link.to_client.is_empty() && link.poll_write_client(cx)?.is_pending() && !is_memory_low
         {
             let lease = link.ctx.shared.budget.charge(READ_BUFFER_BYTES);
@@ -109,7 +110,8 @@ impl Responses {
                 self.input.len()
             };
         self.was_peek = self.should_peek;
-        // A full peek means that the headers are longer than expected, or that no long span follows.
+        // A full peek means that the headers are longer than expected, or that no long span
+        // follows.
         self.should_peek &= read < PEEK_BYTES;
         Poll::Ready(Ok(read))
     }
@@ -135,7 +137,8 @@ impl Responses {
         }
     }
 
-    /// Splices part of the current response. Returns whether the socket was ready, or `None` if the bytes must be read.
+    /// Splices part of the current response. Returns whether the socket was ready, or `None` if the
+    /// bytes must be read.
     fn poll_splice(
         &mut self,
         cx: &mut Context<'_>,

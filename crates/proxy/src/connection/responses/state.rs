@@ -47,9 +47,11 @@ pub(super) enum State {
     },
     /// A Metadata response is buffered until its broker list and cluster id are complete.
     BufferingBrokers(PartialResponse),
-    /// A response is buffered until it is complete. A large Fetch response first waits for its memory.
+    /// A response is buffered until it is complete. A large Fetch response first waits for its
+    /// memory.
     Buffering(PartialResponse),
-    /// A response waits for its original values. The broker is not read meanwhile, which keeps responses in order.
+    /// A response waits for its original values. The broker is not read meanwhile, which keeps
+    /// responses in order.
     Redeeming {
         expected: Expected,
         redeeming: Redeeming,
@@ -65,7 +67,8 @@ impl Default for State {
 /// A response that is being buffered.
 pub(super) struct PartialResponse {
     pub expected: Expected,
-    /// The bytes so far. The buffer grows as they arrive, because the declared length is not trusted.
+    /// The bytes so far. The buffer grows as they arrive, because the declared length is not
+    /// trusted.
     pub frame: Buffer,
     pub frame_bytes: usize,
     pub memory: Memory,

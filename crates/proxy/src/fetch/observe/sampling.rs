@@ -1,8 +1,9 @@
 //! Samples the large responses whose batch sizes are measured.
 //!
-//! A long run of records can be spliced from socket to socket without being read. Reading its batch headers requires a
-//! copy, which costs about three times as much. Only a connection's first such response and every
-//! [`SAMPLE_INTERVAL`]th after it are read, and each counts for the responses skipped before it.
+//! A long run of records can be spliced from socket to socket without being read. Reading its batch
+//! headers requires a copy, which costs about three times as much. Only a connection's first such
+//! response and every [`SAMPLE_INTERVAL`]th after it are read, and each counts for the responses
+//! skipped before it.
 
 use sizegate_protocol::count::Count as _;
 
@@ -16,10 +17,11 @@ const SAMPLE_INTERVAL: u32 = 16;
 pub(super) struct Sampler {
     /// The number of responses skipped since the last sample; `None` before the first sample.
     skipped: Option<u32>,
-    /// The number of responses that the current one counts for, which is 0 if it is skipped. `None` until its first
-    /// long run.
+    /// The number of responses that the current one counts for, which is 0 if it is skipped. `None`
+    /// until its first long run.
     response_weight: Option<u32>,
-    /// The weight of the current partition. It is 1 if the partition has no long run or only one batch.
+    /// The weight of the current partition. It is 1 if the partition has no long run or only one
+    /// batch.
     partition_weight: u32,
     /// The size of the current partition's records.
     records_bytes: u64,
@@ -36,7 +38,8 @@ impl Sampler {
         self.records_bytes = records_bytes;
     }
 
-    /// Returns whether the current partition's batches are measured, given the size of the first one.
+    /// Returns whether the current partition's batches are measured, given the size of the first
+    /// one.
     pub(super) fn on_first_batch(&mut self, wire_bytes: u64) -> bool {
         self.partition_weight = 1;
         if self.records_bytes >= MIN_RESPONSE_SPLICE_BYTES as u64 && wire_bytes < self.records_bytes

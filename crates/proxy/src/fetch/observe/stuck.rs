@@ -1,8 +1,8 @@
-//! Detects a consumer that keeps returning to a large batch, by reporting what one connection is served to
-//! [`sizegate_policy::StuckConsumerTracker`].
+//! Detects a consumer that keeps returning to a large batch, by reporting what one connection is
+//! served to [`sizegate_policy::StuckConsumerTracker`].
 //!
-//! The consumer's identity is cached, and at most [`MAX_RESETS`] offset resets are remembered. A lock is taken only for
-//! a partition's first large batch and when the connection ends.
+//! The consumer's identity is cached, and at most [`MAX_RESETS`] offset resets are remembered. A
+//! lock is taken only for a partition's first large batch and when the connection ends.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -15,7 +15,8 @@ use crate::fetch::session::History;
 use crate::shared::Shared;
 use crate::topics::TopicHandle;
 
-/// The maximum number of partitions whose offset was looked up by timestamp and that have not been served since.
+/// The maximum number of partitions whose offset was looked up by timestamp and that have not been
+/// served since.
 const MAX_RESETS: usize = 1_000;
 
 /// The stuck-consumer detection of one connection.
@@ -32,7 +33,8 @@ pub(super) struct StuckDetector {
 #[derive(Debug, Default)]
 pub(crate) struct PartitionHistory {
     pass: ReadPass,
-    /// Whether the consumer has just started at or returned to its offset, and has not been served a large batch since.
+    /// Whether the consumer has just started at or returned to its offset, and has not been served
+    /// a large batch since.
     awaits_large: bool,
     visits: Option<Box<BatchVisits>>,
 }
@@ -71,8 +73,8 @@ pub(super) struct ServedPartition<'a> {
 }
 
 impl StuckDetector {
-    /// Records the first batch of a partition. If the consumer is stuck, returns how often it has been served the
-    /// batch.
+    /// Records the first batch of a partition. If the consumer is stuck, returns how often it has
+    /// been served the batch.
     pub(super) fn on_first_batch(
         &mut self,
         served_to: &ServedPartition<'_>,
@@ -90,7 +92,8 @@ impl StuckDetector {
         self.on_large_batch(served_to, history, begins, None)
     }
 
-    /// Records a large batch that follows the first batch. Returns the same as [`StuckDetector::on_first_batch`].
+    /// Records a large batch that follows the first batch. Returns the same as
+    /// [`StuckDetector::on_first_batch`].
     pub(super) fn on_later_batch(
         &mut self,
         served_to: &ServedPartition<'_>,

@@ -1,13 +1,13 @@
-//! Redeems the records that a share consumer has acquired, and splits them into those that a response delivers and those
-//! that it withholds.
+//! Redeems the records that a share consumer has acquired, and splits them into those that a
+//! response delivers and those that it withholds.
 //!
-//! Share groups promise no order, so an unresolved ticket withholds only its own record. A withheld offset is removed
-//! from the response's acquired ranges, because the consumer would acknowledge it as a gap. A record that is in the
-//! fallback topic stays in them for the same reason.
+//! Share groups promise no order, so an unresolved ticket withholds only its own record. A withheld
+//! offset is removed from the response's acquired ranges, because the consumer would acknowledge it
+//! as a gap. A record that is in the fallback topic stays in them for the same reason.
 //!
-//! The records are already locked and counted, so withheld tickets are kept for the next response, and their partition leaves
-//! the broker's share session meanwhile. A batch whose delivery may be its last is never deferred, because its plain records
-//! have no copy.
+//! The records are already locked and counted, so withheld tickets are kept for the next response,
+//! and their partition leaves the broker's share session meanwhile. A batch whose delivery may be
+//! its last is never deferred, because its plain records have no copy.
 
 use std::sync::Arc;
 
@@ -38,7 +38,8 @@ pub(crate) struct Acquired {
 }
 
 impl Acquired {
-    /// Returns the records as a candidate for redeeming, unless they are known to contain no tickets.
+    /// Returns the records as a candidate for redeeming, unless they are known to contain no
+    /// tickets.
     pub(crate) fn candidate(
         &self,
         entry: usize,
@@ -50,7 +51,8 @@ impl Acquired {
         let key = (OwnedKey::Id(topic_id), index);
         let candidate = CandidatePartition {
             entry,
-            // The broker does not acquire the records of aborted transactions for a `read_committed` group.
+            // The broker does not acquire the records of aborted transactions for a
+            // `read_committed` group.
             batches: candidates::batches(
                 &self.records,
                 &[],
@@ -80,7 +82,8 @@ pub(crate) struct Split {
     /// The offsets that the consumer must acknowledge.
     pub offsets: AcquiredOffsets,
     pub withheld: Option<Acquired>,
-    /// Whether an attempt to resolve a withheld ticket has failed, so that it may remain unresolved indefinitely.
+    /// Whether an attempt to resolve a withheld ticket has failed, so that it may remain unresolved
+    /// indefinitely.
     pub is_blocked: bool,
     /// The size of all values that the partition's tickets stand for.
     pub value_bytes: u64,
@@ -168,7 +171,8 @@ fn split(job: &Job, partition: &ChosenPartition) -> Option<Split> {
 /// The index and the offset of a record.
 type RecordAt = (u32, i64);
 
-/// Returns the deliveries for a batch, and its unresolved tickets. Records that were not acquired are omitted.
+/// Returns the deliveries for a batch, and its unresolved tickets. Records that were not acquired
+/// are omitted.
 fn plan(
     batch: &TicketBatch,
     chosen: &[ChosenTicket],
@@ -203,8 +207,9 @@ fn only(batch: &TicketBatch, kept: &[RecordAt]) -> Result<Vec<Bytes>, RewriteErr
     deliver(&batch.batch, u32::MAX, &deliveries)
 }
 
-/// Resolves the tickets of records that no consumer is waiting for, and copies those that are at risk. If a consumer that
-/// acquired them again would receive values, returns the pins that keep those values cached.
+/// Resolves the tickets of records that no consumer is waiting for, and copies those that are at
+/// risk. If a consumer that acquired them again would receive values, returns the pins that keep
+/// those values cached.
 pub(crate) async fn check_acquired(mut job: Job) -> Option<Vec<ValuePin>> {
     let mut pins = Vec::new();
     let chosen = run::resolve_tickets(&mut job, |chosen| {
@@ -227,7 +232,8 @@ pub(crate) async fn check_acquired(mut job: Job) -> Option<Vec<ValuePin>> {
     is_deliverable.then_some(pins)
 }
 
-/// Copies the tickets at these offsets to the fallback topic, if the broker may archive them instead of delivering them again.
+/// Copies the tickets at these offsets to the fallback topic, if the broker may archive them
+/// instead of delivering them again.
 fn copy_at_risk(job: &Job, partition: &ChosenPartition, offsets: &AcquiredOffsets) {
     let opened = &partition.opened;
     let (Some(topic), Some(claims)) = (&opened.topic, &job.shared.claims) else {

@@ -1,13 +1,15 @@
 //! Decides which values are read before their consumer asks for them.
 //!
-//! A response holds about one `max.partition.fetch.bytes` of values, so without this a backlog would be read with one round
-//! trip to the store per response. The broker's response names the next values, because their tickets are small.
+//! A response holds about one `max.partition.fetch.bytes` of values, so without this a backlog
+//! would be read with one round trip to the store per response. The broker's response names the
+//! next values, because their tickets are small.
 //!
-//! Invariant: a connection has at most a fifth as much read ahead as it received in the last ten seconds. A slow consumer
-//! therefore gets little or nothing that would expire and be read twice.
+//! Invariant: a connection has at most a fifth as much read ahead as it received in the last ten
+//! seconds. A slow consumer therefore gets little or nothing that would expire and be read twice.
 //!
-//! Reading ahead never waits and raises no alert. It follows the consumer's recent rate, a needed read takes its memory back,
-//! and a failure of the store stops it only until a needed read succeeds.
+//! Reading ahead never waits and raises no alert. It follows the consumer's recent rate, a needed
+//! read takes its memory back, and a failure of the store stops it only until a needed read
+//! succeeds.
 
 use std::time::{Duration, Instant};
 
@@ -21,15 +23,16 @@ use super::scan::{ScannedBatch, TicketStatus};
 use crate::claims::Claims;
 use crate::topics::OwnedKey;
 
-/// The most that one connection has read ahead. With a store that answers in 100 ms, these allow 335 MB/s and 640 values a
-/// second.
+/// The most that one connection has read ahead. With a store that answers in 100 ms, these allow
+/// 335 MB/s and 640 values a second.
 const MAX_BYTES: u64 = 32 * 1024 * 1024;
 const MAX_VALUES: usize = 64;
 /// The received bytes are counted in two intervals of this length.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The received bytes divided by this may be read ahead.
 const DIVISOR: u64 = 5;
-/// The divisor for a consumer that has let a value expire. It causes at most a tenth more reads, however often it pauses.
+/// The divisor for a consumer that has let a value expire. It causes at most a tenth more reads,
+/// however often it pauses.
 const CAUTIOUS_DIVISOR: u64 = 10;
 
 /// The values that one connection has had read ahead, and its recent consumption.
@@ -96,7 +99,8 @@ impl ReadAhead {
                 .retain(|it| it.partition != *key || Some(it.offset) > last);
         }
         if claims.handle().values().is_reading_ahead_paused() {
-            // The allowance starts from zero after the pause. A full window would exhaust the memory again.
+            // The allowance starts from zero after the pause. A full window would exhaust the
+            // memory again.
             self.received_bytes = [0, 0];
         }
         let started_bytes = self.started.iter().map(|it| it.bytes).sum();
@@ -199,7 +203,8 @@ fn is_blocked(partition: &ChosenPartition) -> bool {
     })
 }
 
-/// Lists the offsets and values of a partition's verified tickets that are neither chosen nor at or before `last_started`.
+/// Lists the offsets and values of a partition's verified tickets that are neither chosen nor at or
+/// before `last_started`.
 fn upcoming(
     partition: &ChosenPartition,
     last_started: Option<i64>,

@@ -1,11 +1,13 @@
-//! Assembles a Fetch response. Each partition is cut at a record, before its first unresolved ticket.
+//! Assembles a Fetch response. Each partition is cut at a record, before its first unresolved
+//! ticket.
 //!
-//! A partition that is cut keeps either a record at or after the requested offset, or nothing. A fetch that starts
-//! inside a batch receives that batch from its first record; given only the earlier records, most clients repeat the
-//! request without a delay, and some stop. A rewritten batch omits those earlier records.
+//! A partition that is cut keeps either a record at or after the requested offset, or nothing. A
+//! fetch that starts inside a batch receives that batch from its first record; given only the
+//! earlier records, most clients repeat the request without a delay, and some stop. A rewritten
+//! batch omits those earlier records.
 //!
-//! Invariant: a rewritten partition has no batch without records, not even one that the broker has stored. If it only passes
-//! offsets, it consists of a [`filler`].
+//! Invariant: a rewritten partition has no batch without records, not even one that the broker has
+//! stored. If it only passes offsets, it consists of a [`filler`].
 
 use std::collections::HashMap;
 
@@ -35,7 +37,8 @@ const COMPRESSION_COST: usize = 8;
 /// The value of `x-claim-error` on a ticket whose signature is not valid.
 const UNVERIFIED: &str = "unverified";
 
-/// The end of a partition's delivered records: a number of complete batches, and of records of the next batch.
+/// The end of a partition's delivered records: a number of complete batches, and of records of the
+/// next batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cut {
     batches: usize,
@@ -55,7 +58,8 @@ impl Cut {
     }
 }
 
-/// Returns the end of the selected records, or the position of the first unresolved ticket if there is one.
+/// Returns the end of the selected records, or the position of the first unresolved ticket if there
+/// is one.
 fn cut(partition: &ChosenPartition) -> Cut {
     let chosen = Cut {
         batches: partition.batches,
@@ -136,8 +140,9 @@ fn has_record(partition: &ChosenPartition, cut: Cut) -> bool {
     requested.sum::<usize>() > partition.tickets.iter().filter(is_skipped).count()
 }
 
-/// Returns whether a partition passes offsets after which its consumer can read on at once. At the partition's end, and before
-/// an unresolved ticket, the consumer has to wait instead. Some clients pass only one offset per response.
+/// Returns whether a partition passes offsets after which its consumer can read on at once. At the
+/// partition's end, and before an unresolved ticket, the consumer has to wait instead. Some clients
+/// pass only one offset per response.
 pub(super) fn leads_to_more(partition: &ChosenPartition) -> bool {
     if !partition.opened.requested.is_ordered() || !partition.tickets.iter().all(is_resolved) {
         return false;
@@ -157,8 +162,8 @@ fn after_whole_batches(partition: &ChosenPartition, cut: Cut) -> Option<i64> {
     Some(last_offset(last).saturating_add(1))
 }
 
-/// Returns a partition's share of the response. One that only skips records counts as unlimited, so that its next response
-/// reaches the record after them.
+/// Returns a partition's share of the response. One that only skips records counts as unlimited, so
+/// that its next response reaches the record after them.
 pub(super) fn served(partition: &ChosenPartition) -> Served {
     let cut = deliverable_cut(partition);
     if let (Some(cut), Requested::From(position)) = (cut, &partition.opened.requested)
@@ -219,8 +224,8 @@ fn work_bytes(partition: &ChosenPartition) -> usize {
     bytes.saturating_mul(if is_compressed { COMPRESSION_COST } else { 1 })
 }
 
-/// Returns the pieces of the response `frame` with the chosen partitions replaced. `may_skip` is the result of
-/// [`waiting::may_skip`].
+/// Returns the pieces of the response `frame` with the chosen partitions replaced. `may_skip` is
+/// the result of [`waiting::may_skip`].
 pub(super) fn splice(
     job: &Job,
     frame: &Bytes,
@@ -241,7 +246,8 @@ pub(super) fn splice(
         .iter()
         .map(|partition| (partition.opened.entry, replacement(job, partition, library)))
         .collect();
-    // A value near the client's maximum response size must not be pushed over it by other partitions.
+    // A value near the client's maximum response size must not be pushed over it by other
+    // partitions.
     let is_alone = replaced
         .values()
         .any(|replacement| chain_bytes(&replacement.records) as u64 > MAX_RESPONSE_BYTES);

@@ -1,7 +1,8 @@
 //! Finds the batches of a response that may contain tickets, without decompressing any.
 //!
-//! The cheapest checks come first: the topic, the batch header, and then a search for the header's name in an
-//! uncompressed batch, or a lookup among the compressed batches that are known to have no tickets.
+//! The cheapest checks come first: the topic, the batch header, and then a search for the header's
+//! name in an uncompressed batch, or a lookup among the compressed batches that are known to have
+//! no tickets.
 
 use std::sync::Arc;
 
@@ -22,8 +23,8 @@ use crate::claims::{ClaimTopic, Fingerprint, StoredBatch, TicketFreeBatches};
 use crate::pipeline::Context;
 use crate::topics::{OwnedKey, Resolved};
 
-/// Returns the partitions that may contain tickets, in the order in which they are served, and the entries with records
-/// of topics that are not known to hold tickets.
+/// Returns the partitions that may contain tickets, in the order in which they are served, and the
+/// entries with records of topics that are not known to hold tickets.
 pub(super) fn candidates(
     frame: &Bytes,
     layout: &FetchResponseLayout,

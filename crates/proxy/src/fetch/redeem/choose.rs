@@ -1,7 +1,9 @@
-//! Selects the records of each partition that fit the client's limits, sizegate's own limit and the available memory.
+//! Selects the records of each partition that fit the client's limits, sizegate's own limit and the
+//! available memory.
 //!
-//! A ticket states the size of its value, so the selection is made before any value is read. As in Kafka (KIP-74), only
-//! the first record of a response may exceed the limits. A record that is known to be skipped uses none of them.
+//! A ticket states the size of its value, so the selection is made before any value is read. As in
+//! Kafka (KIP-74), only the first record of a response may exceed the limits. A record that is
+//! known to be skipped uses none of them.
 
 use sizegate_config::UnredeemedAction;
 use sizegate_protocol::batch::RecordParts;
@@ -14,11 +16,12 @@ use super::job::Job;
 use super::scan::{MAX_TICKETS, OpenedPartition, ScannedBatch, TicketBatch, TicketStatus};
 use crate::claims::{Claims, LOSS_TTL, RecordId};
 
-/// The number of failing reads after which no further ticket of a share consumer's partition is selected.
+/// The number of failing reads after which no further ticket of a share consumer's partition is
+/// selected.
 const MAX_BLOCKED_TICKETS: usize = 64;
 
-/// A partition and the records that it delivers if all of their tickets are resolved. A share consumer receives all
-/// ordinary records, so `batches` and `records` do not apply to it.
+/// A partition and the records that it delivers if all of their tickets are resolved. A share
+/// consumer receives all ordinary records, so `batches` and `records` do not apply to it.
 pub(super) struct ChosenPartition {
     pub opened: OpenedPartition,
     /// The number of batches that are selected completely.
@@ -37,7 +40,8 @@ pub(super) struct ChosenTicket {
     /// The identity of its record.
     pub id: RecordId,
     pub state: TicketState,
-    /// An earlier read that found the value lost. Its result is older than [`LOSS_TTL`], so `state` reads the value again.
+    /// An earlier read that found the value lost. Its result is older than [`LOSS_TTL`], so `state`
+    /// reads the value again.
     pub old_loss: Option<PendingValue>,
 }
 
@@ -176,7 +180,8 @@ fn choose_partition(opened: OpenedPartition, capacity: &mut Capacity<'_>) -> Cho
     chosen
 }
 
-/// Selects records from one batch. Returns whether the whole batch is selected, and otherwise how many records are.
+/// Selects records from one batch. Returns whether the whole batch is selected, and otherwise how
+/// many records are.
 fn choose_records(
     opened: &OpenedPartition,
     batch_index: usize,
@@ -201,7 +206,8 @@ fn choose_records(
             Choice::NoRoom => return (false, record),
             Choice::Selected(ticket) => chosen.extend(ticket),
             Choice::Blocked(ticket) => {
-                // Later records would wait with it. Other partitions keep the response's memory and first position.
+                // Later records would wait with it. Other partitions keep the response's memory and
+                // first position.
                 chosen.push(ticket);
                 return (false, record.saturating_add(1));
             }
@@ -210,7 +216,8 @@ fn choose_records(
     (true, 0)
 }
 
-/// Selects the tickets of a share consumer's partition. A ticket that is blocked does not hold back later ones.
+/// Selects the tickets of a share consumer's partition. A ticket that is blocked does not hold back
+/// later ones.
 fn choose_acquired(opened: &OpenedPartition, capacity: &mut Capacity<'_>) -> Vec<ChosenTicket> {
     let mut chosen = Vec::new();
     let mut blocked = 0usize;
@@ -260,7 +267,8 @@ enum Choice {
     NoRoom,
     /// The record is selected. It may be a ticket.
     Selected(Option<ChosenTicket>),
-    /// The record is a ticket that may remain unresolved indefinitely, so it uses none of the response's capacity.
+    /// The record is a ticket that may remain unresolved indefinitely, so it uses none of the
+    /// response's capacity.
     Blocked(ChosenTicket),
 }
 

@@ -1,11 +1,12 @@
 //! Decompresses the batches of a response that may contain tickets, within the memory for values.
 //!
-//! A compressed batch is decompressed once, searched, and opened if the header's name occurs. Only a batch above
-//! [`MAX_DIRECT_BYTES`] is first searched without keeping the output, because its memory must be reserved. Batches without
-//! tickets are remembered for all consumers.
+//! A compressed batch is decompressed once, searched, and opened if the header's name occurs. Only
+//! a batch above [`MAX_DIRECT_BYTES`] is first searched without keeping the output, because its
+//! memory must be reserved. Batches without tickets are remembered for all consumers.
 //!
-//! A batch is **urgent** if the broker may archive its records unless this response delivers them. It is never deferred for time.
-//! If the memory for values is full, it uses a small reserve, and beyond that it waits ahead of all reads.
+//! A batch is **urgent** if the broker may archive its records unless this response delivers them.
+//! It is never deferred for time. If the memory for values is full, it uses a small reserve, and
+//! beyond that it waits ahead of all reads.
 
 use std::sync::Arc;
 
@@ -23,15 +24,17 @@ use crate::claims::{BatchId, Claims};
 use crate::cpu::Cpu;
 use crate::memory::large_buffers::LARGE_BUFFERS;
 
-/// The maximum number of bytes of a response that are kept decompressed without a reservation, so that small batches
-/// never wait behind large values.
+/// The maximum number of bytes of a response that are kept decompressed without a reservation, so
+/// that small batches never wait behind large values.
 const MAX_UNRESERVED_BYTES: u64 = 64 * 1024;
-/// The maximum that is decompressed before its memory is reserved. The number of concurrent decodes bounds the total.
+/// The maximum that is decompressed before its memory is reserved. The number of concurrent decodes
+/// bounds the total.
 const MAX_DIRECT_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The result of looking into a batch.
 pub(super) enum Decoded {
-    /// The batch has no tickets, or cannot be opened: sizegate offloads only from batches that it can open.
+    /// The batch has no tickets, or cannot be opened: sizegate offloads only from batches that it
+    /// can open.
     Ordinary,
     /// The name of the ticket header occurs in the batch.
     Open(OpenBatch),
@@ -141,8 +144,9 @@ impl<'a> BatchDecoder<'a> {
         }
     }
 
-    /// Like [`Self::decode`], for a batch that nobody has asked for and that is dropped before the next one. It reserves nothing,
-    /// so it neither waits nor evicts, and is deferred if it needs more than `max_bytes`.
+    /// Like [`Self::decode`], for a batch that nobody has asked for and that is dropped before the
+    /// next one. It reserves nothing, so it neither waits nor evicts, and is deferred if it needs
+    /// more than `max_bytes`.
     pub(super) fn peek(
         &mut self,
         records: &Bytes,
@@ -155,7 +159,8 @@ impl<'a> BatchDecoder<'a> {
         decoded
     }
 
-    /// Returns the result for a batch whose decode was given up, and therefore says nothing about it.
+    /// Returns the result for a batch whose decode was given up, and therefore says nothing about
+    /// it.
     fn given_up(&mut self) -> Option<Decoded> {
         self.decoders.shortage()?;
         Some(if self.cpu.skip_if_never_fits(self.decoders) {
@@ -221,7 +226,8 @@ impl<'a> BatchDecoder<'a> {
     }
 }
 
-/// Searches a compressed batch for the header's name. Also opens it if the name occurs and it has at most `max_bytes`.
+/// Searches a compressed batch for the header's name. Also opens it if the name occurs and it has
+/// at most `max_bytes`.
 fn search_and_open(
     batch: &CandidateBatch,
     bytes: &Bytes,

@@ -11,7 +11,8 @@ use crate::client::ClientInfo;
 
 /// The first version of Fetch whose response may contain zstd (KIP-110).
 const FIRST_ZSTD_VERSION: i16 = 10;
-/// The version of Fetch that kafkajs and aiokafka use. Neither names its software, and their client ids are arbitrary.
+/// The version of Fetch that kafkajs and aiokafka use. Neither names its software, and their client
+/// ids are arbitrary.
 const KAFKAJS_VERSION: i16 = 11;
 
 /// The codecs that a consumer is assumed to read. It receives gzip in place of any other.
@@ -43,7 +44,8 @@ impl Codecs {
     }
 }
 
-/// Returns the size of a record in the response at most. Every codec expands incompressible data by less than 0.1%.
+/// Returns the size of a record in the response at most. Every codec expands incompressible data by
+/// less than 0.1%.
 pub(super) fn max_encoded_bytes(batch: &OpenBatch, record_bytes: u64) -> u64 {
     match batch.encoding() {
         Encoding::None => record_bytes,
@@ -51,8 +53,8 @@ pub(super) fn max_encoded_bytes(batch: &OpenBatch, record_bytes: u64) -> u64 {
     }
 }
 
-/// Builds the batch for a consumer from the first `records` records. Without memory for the compressed copy, the batch
-/// is sent uncompressed, which needs none.
+/// Builds the batch for a consumer from the first `records` records. Without memory for the
+/// compressed copy, the batch is sent uncompressed, which needs none.
 pub(super) fn encode(
     batch: &OpenBatch,
     records: u32,

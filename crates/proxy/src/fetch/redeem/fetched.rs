@@ -1,4 +1,5 @@
-//! Redeems a buffered Fetch response, and records what the connection's next request needs to know about it.
+//! Redeems a buffered Fetch response, and records what the connection's next request needs to know
+//! about it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +42,8 @@ pub(crate) fn redeem_fetched(
             .is_some_and(|all| !all.is_empty())
     });
     let with_records: Vec<usize> = with_records.map(|(entry, _)| entry).collect();
-    // A lone partition's next request starts at the ticket and waits for it. kafka-go asks in this way, and its maximum wait is
-    // also its timeout.
+    // A lone partition's next request starts at the ticket and waits for it. kafka-go asks in this
+    // way, and its maximum wait is also its timeout.
     let absence = match with_records.len() {
         1 => Duration::ZERO,
         _ => request.absence,

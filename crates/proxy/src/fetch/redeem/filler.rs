@@ -1,13 +1,15 @@
 //! Builds the batch that takes a consumer past offsets that have no record for it.
 //!
-//! A batch without records would do that for most clients, but kafka-go then rewinds and kafkajs stalls. The filler instead has
-//! one record just before the requested offset, which every client discards, and a last offset that covers the others.
+//! A batch without records would do that for most clients, but kafka-go then rewinds and kafkajs
+//! stalls. The filler instead has one record just before the requested offset, which every client
+//! discards, and a last offset that covers the others.
 //!
-//! librdkafka doubles its fetch size after each response that gives it no record, and reports `MSG_SIZE_TOO_LARGE` from the
-//! tenth on. It does neither after a control batch (`rd_kafka_msgset_reader_run`), so its fillers are marked as such.
+//! librdkafka doubles its fetch size after each response that gives it no record, and reports
+//! `MSG_SIZE_TOO_LARGE` from the tenth on. It does neither after a control batch
+//! (`rd_kafka_msgset_reader_run`), so its fillers are marked as such.
 //!
-//! Skipped offsets before a record are only a gap, and need no filler. A client that asks for skipped offsets again is served
-//! from the offset after them, however long it has paused.
+//! Skipped offsets before a record are only a gap, and need no filler. A client that asks for
+//! skipped offsets again is served from the offset after them, however long it has paused.
 
 use bytes::Bytes;
 use sizegate_policy::Library;
@@ -21,7 +23,8 @@ const CONTROL: i16 = 0x20;
 const RECORD_BYTES: usize = 7;
 const BATCH_LENGTH: usize = BATCH_HEADER_BYTES - LOG_OVERHEAD_BYTES + RECORD_BYTES;
 
-/// Returns a batch that covers the offsets from `requested` to the end of the batch `last`, or `None` if there are none.
+/// Returns a batch that covers the offsets from `requested` to the end of the batch `last`, or
+/// `None` if there are none.
 pub(super) fn filler(
     requested: i64,
     last: &BatchHeader,
@@ -30,8 +33,8 @@ pub(super) fn filler(
     if !(0..=last_offset(last)).contains(&requested) {
         return None;
     }
-    // A base offset is never negative, because brod reads it as an unsigned number. At offset 0, the record's own delta is
-    // −1 instead, which is 1 in zigzag encoding.
+    // A base offset is never negative, because brod reads it as an unsigned number. At offset 0,
+    // the record's own delta is −1 instead, which is 1 in zigzag encoding.
     let base_offset = requested.saturating_sub(1).max(0);
     let offset_delta = u8::from(requested == 0);
     // The record has a null key, a null value and no headers.
@@ -40,7 +43,8 @@ pub(super) fn filler(
     let mut header = BatchHeader {
         base_offset,
         batch_length: i32::try_from(BATCH_LENGTH).ok()?,
-        // After a change of leader, the Java consumer checks this epoch against its position to detect a truncation.
+        // After a change of leader, the Java consumer checks this epoch against its position to
+        // detect a truncation.
         partition_leader_epoch: last.partition_leader_epoch,
         magic: 2,
         crc: 0,

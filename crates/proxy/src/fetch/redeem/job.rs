@@ -1,4 +1,5 @@
-//! The data that the steps of redeeming share: the candidate batches of a response, its limits and its deadlines.
+//! The data that the steps of redeeming share: the candidate batches of a response, its limits and
+//! its deadlines.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -21,22 +22,27 @@ use crate::cpu::{CpuShare, expected_batch_bytes};
 use crate::shared::Shared;
 use crate::topics::OwnedKey;
 
-/// The maximum response size, whatever the client allows; most clients accept 100 MB. The first record may exceed it.
+/// The maximum response size, whatever the client allows; most clients accept 100 MB. The first
+/// record may exceed it.
 pub(super) const MAX_RESPONSE_BYTES: u64 = 48 * 1024 * 1024;
 /// One response may use the memory for values divided by this.
 const MEMORY_DIVISOR: u64 = 4;
 
-/// The maximum wait for values. It is well below the shortest default request timeout of any client, which is 10 s.
+/// The maximum wait for values. It is well below the shortest default request timeout of any
+/// client, which is 10 s.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The wait after which a response is sent with the values that have arrived.
 const USUAL_WAIT: Duration = Duration::from_millis(500);
-/// The shortest absence after which a response waits longer. A consumer that returns sooner finds its values cached.
+/// The shortest absence after which a response waits longer. A consumer that returns sooner finds
+/// its values cached.
 const MIN_ABSENCE: Duration = Duration::from_secs(1);
 /// A response waits for its consumer's absence divided by this.
 const ABSENCE_DIVISOR: u32 = 10;
-/// The maximum wait after an absence. franz-go gives up a ShareFetch five seconds after its maximum wait.
+/// The maximum wait after an absence. franz-go gives up a ShareFetch five seconds after its maximum
+/// wait.
 const MAX_WAIT_AFTER_ABSENCE: Duration = Duration::from_secs(4);
-/// The delay of a response that has no records for its client. The client's other partitions wait with it.
+/// The delay of a response that has no records for its client. The client's other partitions wait
+/// with it.
 const EMPTY_RESPONSE_DELAY: Duration = Duration::from_secs(1);
 
 /// The error for an internal failure, after which no part of the response may be sent.
@@ -99,7 +105,8 @@ pub(crate) fn response_bytes(shared: &Shared, max_bytes: i32) -> u64 {
 pub(super) struct Deadlines {
     /// The deadline for all of its values.
     pub all_values: Instant,
-    /// The time until which it waits for all of its values whatever other records it has, because its consumer was away.
+    /// The time until which it waits for all of its values whatever other records it has, because
+    /// its consumer was away.
     pub after_absence: Option<Instant>,
     /// The earliest time at which a response without records is sent.
     pub empty_response: Instant,
@@ -108,7 +115,8 @@ pub(super) struct Deadlines {
 }
 
 impl Deadlines {
-    /// Returns the deadlines of a response that has just arrived, for a consumer that was away for `absence`.
+    /// Returns the deadlines of a response that has just arrived, for a consumer that was away for
+    /// `absence`.
     pub(super) fn start(absence: Duration, max_delay: Duration) -> Self {
         let started = Instant::now();
         let after = |time| started.checked_add(time).unwrap_or(started);

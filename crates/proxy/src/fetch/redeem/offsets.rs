@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use sizegate_protocol::wire::share_fetch::AcquiredRange;
 
-/// The lowest `group.share.delivery.count.limit` that a broker accepts. sizegate does not know a group's actual limit,
-/// so any delivery from this one on may be the last.
+/// The lowest `group.share.delivery.count.limit` that a broker accepts. sizegate does not know a
+/// group's actual limit, so any delivery from this one on may be the last.
 pub(super) const MIN_DELIVERY_COUNT_LIMIT: i16 = 2;
 
 /// The records of a partition that the consumer reads. It ignores the others in the same batches.
@@ -30,7 +30,8 @@ impl Requested {
         }
     }
 
-    /// Returns whether the broker may archive a record at or after `offset` unless this delivery succeeds.
+    /// Returns whether the broker may archive a record at or after `offset` unless this delivery
+    /// succeeds.
     pub(super) fn may_be_last_delivery(&self, offset: i64) -> bool {
         let Self::Acquired(offsets) = self else {
             return false;
@@ -80,7 +81,8 @@ impl AcquiredOffsets {
         self.0.get(at).filter(|range| range.first_offset <= last)
     }
 
-    /// Splits the offsets into those outside and those inside `spans`, which are inclusive and ascending.
+    /// Splits the offsets into those outside and those inside `spans`, which are inclusive and
+    /// ascending.
     pub(super) fn split(&self, spans: &[(i64, i64)]) -> (Self, Self) {
         let mut outside = Vec::new();
         let mut inside = Vec::new();

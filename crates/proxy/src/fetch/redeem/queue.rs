@@ -1,7 +1,9 @@
-//! Remembers what a connection's latest Fetch response contained, which shapes its next request and response.
+//! Remembers what a connection's latest Fetch response contained, which shapes its next request and
+//! response.
 //!
-//! A partition keeps its place in the queue until it is served, even while the broker's responses omit it. Only the first
-//! record of a response may exceed the limits, and the broker cannot rotate that place, because it sees only tickets.
+//! A partition keeps its place in the queue until it is served, even while the broker's responses
+//! omit it. Only the first record of a response may exceed the limits, and the broker cannot rotate
+//! that place, because it sees only tickets.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -13,17 +15,21 @@ use super::ahead::ReadAhead;
 use super::unfinished::UnfinishedReads;
 use crate::topics::OwnedKey;
 
-/// The partitions that returned tickets in the latest response, and the order in which they are served.
+/// The partitions that returned tickets in the latest response, and the order in which they are
+/// served.
 ///
-/// Only the first record of a response may exceed the client's limits. The broker cannot rotate that position, because
-/// it sees only small tickets, so the partition that has waited longest gets it.
+/// Only the first record of a response may exceed the client's limits. The broker cannot rotate
+/// that position, because it sees only small tickets, so the partition that has waited longest gets
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
     round: u64,
-    /// The ranks of the latest response's partitions, and of earlier ones that are still waiting for their turn.
+    /// The ranks of the latest response's partitions, and of earlier ones that are still waiting
+    /// for their turn.
     ranks: HashMap<(OwnedKey, i32), u64>,
     served: HashMap<(OwnedKey, i32), Served>,
-    /// The first value that the latest response left without. A slow consumer's next request must still find it cached.
+    /// The first value that the latest response left without. A slow consumer's next request must
+    /// still find it cached.
     pub pinned: Option<ValuePin>,
     /// The size of the latest response as the broker sent it.
     pub response_bytes: usize,

@@ -1,4 +1,5 @@
-//! Counts the records that a response delivers, and reports the tickets that block or stop blocking their partition.
+//! Counts the records that a response delivers, and reports the tickets that block or stop blocking
+//! their partition.
 
 use std::sync::Arc;
 

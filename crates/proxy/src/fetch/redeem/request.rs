@@ -1,7 +1,8 @@
-//! Decides whether the response to a Fetch must be inspected for tickets, and lowers the request's limits if so.
+//! Decides whether the response to a Fetch must be inspected for tickets, and lowers the request's
+//! limits if so.
 //!
-//! Every topic of the fetch session counts, because a topic can receive its first ticket while a Fetch is waiting at
-//! the broker. The decision is therefore made again when the response arrives.
+//! Every topic of the fetch session counts, because a topic can receive its first ticket while a
+//! Fetch is waiting at the broker. The decision is therefore made again when the response arrives.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,13 +20,14 @@ use crate::pipeline::Close;
 use crate::shared::Shared;
 use crate::topics::{OwnedKey, Resolved, TopicCache};
 
-/// The lowest limit for a partition that is returning tickets. A kilobyte of tickets can stand for megabytes, so such a
-/// partition is asked for only twice as much as its latest response could use. The broker still returns a larger batch
-/// if it is the first in the response (KIP-74).
+/// The lowest limit for a partition that is returning tickets. A kilobyte of tickets can stand for
+/// megabytes, so such a partition is asked for only twice as much as its latest response could use.
+/// The broker still returns a larger batch if it is the first in the response (KIP-74).
 const MIN_PARTITION_BYTES: i32 = 64 * 1024;
 /// The maximum requested for a response with tickets, which is held in memory to be inspected.
 pub(crate) const MAX_REQUESTED_BYTES: i32 = 8 * 1024 * 1024;
-/// The maximum requested for an inspected response without tickets: the default `fetch.max.bytes` of Kafka's clients.
+/// The maximum requested for an inspected response without tickets: the default `fetch.max.bytes`
+/// of Kafka's clients.
 const MAX_ORDINARY_BYTES: i32 = 50 * 1024 * 1024;
 /// A consumer may get this many times its latest response.
 const GROWTH_FACTOR: usize = 8;
@@ -34,8 +36,8 @@ const GROWTH_FACTOR: usize = 8;
 #[derive(Debug, Clone, Copy, Default)]
 struct Classification {
     redemption: Redemption,
-    /// The revision of the session's topics and the generations of the topic cache and of the ticket topics; `None` if
-    /// the result must be computed again.
+    /// The revision of the session's topics and the generations of the topic cache and of the
+    /// ticket topics; `None` if the result must be computed again.
     valid_for: Option<(u64, u64, u64)>,
 }
 
@@ -117,7 +119,8 @@ impl TrackedFetch {
                             }
                             _ => None,
                         });
-                // These versions name their topics, so only one that has resolved can require inspection.
+                // These versions name their topics, so only one that has resolved can require
+                // inspection.
                 Err(Close::OldFetch(name.unwrap_or_default()))
             }
         }
@@ -128,8 +131,8 @@ impl TrackedFetch {
         self.queue.lock()
     }
 
-    /// Returns the limit for a response that will be inspected. It grows for a consumer that is reading a backlog, as far as
-    /// that leaves memory for other consumers.
+    /// Returns the limit for a response that will be inspected. It grows for a consumer that is
+    /// reading a backlog, as far as that leaves memory for other consumers.
     fn response_limit(&mut self, layout: &FetchRequestLayout, shared: &Shared) -> i32 {
         let queue = self.queue();
         let max_bytes = if queue.is_empty() {
@@ -146,8 +149,9 @@ impl TrackedFetch {
 
     /// Lowers the limits in `frame`, the request itself, for a response that will be inspected.
     ///
-    /// A request for offsets that the latest response has just skipped is also moved past them. Some clients advance only by the
-    /// records that they receive, and would never reach a record in the next log segment.
+    /// A request for offsets that the latest response has just skipped is also moved past them.
+    /// Some clients advance only by the records that they receive, and would never reach a record
+    /// in the next log segment.
     pub(crate) fn lower_limits(
         &mut self,
         layout: &FetchRequestLayout,
@@ -160,7 +164,8 @@ impl TrackedFetch {
         if queue.is_empty() {
             return layout.lower_min_bytes(frame, response_bytes);
         }
-        // The broker counts the bytes of tickets, whereas the client's minimum refers to the values.
+        // The broker counts the bytes of tickets, whereas the client's minimum refers to the
+        // values.
         layout.lower_min_bytes(frame, 1);
         for entry in &layout.topics {
             let Ok(key) = layout.topic_key(frame, entry).map(OwnedKey::from) else {
@@ -183,7 +188,8 @@ impl TrackedFetch {
         }
     }
 
-    /// Returns the approximate memory in use. A snapshot that several requests share is counted for each.
+    /// Returns the approximate memory in use. A snapshot that several requests share is counted for
+    /// each.
     pub(crate) fn memory_bytes(&self) -> usize {
         total([size_of::<Self>(), self.partitions.memory_bytes()])
     }
@@ -197,7 +203,8 @@ pub(crate) struct RedeemState {
 }
 
 impl RedeemState {
-    /// Returns what is needed to handle the response to a request. `partitions` is the session after that request.
+    /// Returns what is needed to handle the response to a request. `partitions` is the session
+    /// after that request.
     pub(crate) fn on_request(
         &mut self,
         layout: &FetchRequestLayout,

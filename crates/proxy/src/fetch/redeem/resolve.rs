@@ -1,5 +1,5 @@
-//! Waits for values, and for the fallback topic if a value is lost, until all tickets are resolved or a deadline
-//! passes.
+//! Waits for values, and for the fallback topic if a value is lost, until all tickets are resolved
+//! or a deadline passes.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -50,7 +50,8 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
         .map(|partition| partition.opened.entry)
         .collect();
     let has_other_records = has_other_records(job, &redeemed);
-    // A prompt consumer's records of topics without tickets never wait for the store. The values are ready for its next request.
+    // A prompt consumer's records of topics without tickets never wait for the store. The values
+    // are ready for its next request.
     let may_wait = job.ordinary.iter().all(|entry| redeemed.contains(entry));
     let mut until = deadlines.all_values;
     while !waiting.is_empty() {
@@ -76,7 +77,8 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
             break;
         }
     }
-    // A consumer that was away for long would return only after its values have left the cache, or their locks have expired.
+    // A consumer that was away for long would return only after its values have left the cache, or
+    // their locks have expired.
     while let Some(until) = deadlines.after_absence
         && !chosen.iter().all(is_failing)
         && let Ok(Some((index, outcome))) = tokio::time::timeout_at(until, waiting.next()).await
@@ -90,10 +92,11 @@ pub(super) async fn resolve(job: &Job, chosen: &mut [ChosenPartition], deadlines
     }
 }
 
-/// Waits for the reads that recheck a value that was found lost earlier, even if the response has other records to deliver.
+/// Waits for the reads that recheck a value that was found lost earlier, even if the response has
+/// other records to deliver.
 ///
-/// If such a read has no result by the deadline, the earlier result applies. Otherwise a slow consumer would be stuck at this
-/// value until its backlog ends.
+/// If such a read has no result by the deadline, the earlier result applies. Otherwise a slow
+/// consumer would be stuck at this value until its backlog ends.
 async fn recheck_old_losses(chosen: &mut [ChosenPartition], deadline: Instant) {
     for ticket in chosen.iter_mut().flat_map(|it| &mut it.tickets) {
         if let (Some(old_loss), TicketState::Reading(read)) =
@@ -110,8 +113,8 @@ async fn recheck_old_losses(chosen: &mut [ChosenPartition], deadline: Instant) {
     }
 }
 
-/// Pins the first value that a partition is still waiting for, if the partition delivers nothing and the read is not
-/// failing.
+/// Pins the first value that a partition is still waiting for, if the partition delivers nothing
+/// and the read is not failing.
 pub(super) fn pin_next_value(partition: &ChosenPartition) -> Option<ValuePin> {
     let waiting = partition
         .tickets
@@ -206,8 +209,8 @@ struct PendingTicket {
 }
 
 impl PendingTicket {
-    /// Waits for the record's pending write to the fallback topic. If that write has failed meanwhile, this never
-    /// completes, and the next response handles the record.
+    /// Waits for the record's pending write to the fallback topic. If that write has failed
+    /// meanwhile, this never completes, and the next response handles the record.
     async fn await_fallback(self) -> Resolution {
         let claims = self.shared.claims.as_ref();
         let pending_write = claims.and_then(|claims| claims.fallbacks().pending_write(&self.id));
@@ -264,7 +267,8 @@ impl PendingTicket {
     }
 }
 
-/// Builds the fallback record: the original key, ticket and headers, followed by headers with the origin and the error.
+/// Builds the fallback record: the original key, ticket and headers, followed by headers with the
+/// origin and the error.
 pub(super) fn fallback_copy(
     topic: &ClaimTopic,
     batch: &OpenBatch,

@@ -16,8 +16,8 @@ use crate::topics::OwnedKey;
 /// The timeout for resolving topic ids through the control plane.
 const TOPIC_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Finds the tickets of a response, and resolves those that fit. Partitions without tickets are not returned.
-/// `on_chosen` runs once their reads have started.
+/// Finds the tickets of a response, and resolves those that fit. Partitions without tickets are not
+/// returned. `on_chosen` runs once their reads have started.
 pub(super) async fn resolve_tickets(
     job: &mut Job,
     on_chosen: impl FnOnce(&[ChosenPartition]),
@@ -45,7 +45,8 @@ pub(super) fn trim_cache(job: &Job) {
     }
 }
 
-/// Resolves unknown topic ids. A topic that remains unknown is still searched, and its tickets are withheld.
+/// Resolves unknown topic ids. A topic that remains unknown is still searched, and its tickets are
+/// withheld.
 async fn resolve_topic_ids(job: &mut Job) {
     let unknown = job
         .candidates

@@ -25,8 +25,9 @@ use crate::cpu::Role;
 use crate::shared::Shared;
 use crate::topics::OwnedKey;
 
-/// The maximum number of tickets that are verified in one batch, and after which a partition's further batches are left
-/// for the next request. All tickets that a share consumer has acquired are verified, and this many are selected.
+/// The maximum number of tickets that are verified in one batch, and after which a partition's
+/// further batches are left for the next request. All tickets that a share consumer has acquired
+/// are verified, and this many are selected.
 pub(super) const MAX_TICKETS: usize = 2_048;
 
 /// A partition whose tickets have been verified.
@@ -97,7 +98,8 @@ impl OpenedPartition {
         self.record_id(offset_of(&batch.batch, parts), wanted)
     }
 
-    /// Returns whether a consumer that reads in order is known to skip this value, so that it needs no room in a response.
+    /// Returns whether a consumer that reads in order is known to skip this value, so that it needs
+    /// no room in a response.
     pub(super) fn skips(&self, claims: &Claims, offset: i64, wanted: &WantedValue) -> bool {
         let is_lost =
             || (claims.fallbacks()).is_lost(&self.record_id(offset, Some(wanted)), wanted);
@@ -155,8 +157,9 @@ fn offset_of(batch: &OpenBatch, parts: &RecordParts) -> i64 {
     batch.offset(parts).unwrap_or(batch.header().base_offset)
 }
 
-/// Opens the batches that may contain tickets. A partition ends before a batch for which there is no memory or time.
-/// Only the first batch that needs memory waits for it, and so do urgent batches. No wait holds any memory.
+/// Opens the batches that may contain tickets. A partition ends before a batch for which there is
+/// no memory or time. Only the first batch that needs memory waits for it, and so do urgent
+/// batches. No wait holds any memory.
 pub(super) async fn open(job: &mut Job, deadlines: &Deadlines) -> Vec<OpenedPartition> {
     let mut reserved = None;
     let mut awaited = None::<Shortage>;
@@ -272,7 +275,8 @@ struct Opener<'a> {
 }
 
 impl Opener<'_> {
-    /// Opens the batches of one partition. Returns `None` if it has no tickets and is delivered unchanged.
+    /// Opens the batches of one partition. Returns `None` if it has no tickets and is delivered
+    /// unchanged.
     fn open_partition(&mut self, candidate: &mut CandidatePartition) -> Option<OpenedPartition> {
         let mut opened = OpenedPartition::empty(candidate);
         let max_bytes = u64::try_from(candidate.max_bytes)
@@ -298,7 +302,8 @@ impl Opener<'_> {
             let with_tickets = match decoded {
                 Decoded::Deferred => return Some(opened),
                 Decoded::TooLarge if opened.topic.as_ref().is_none_or(|it| it.expects_tickets) => {
-                    // Its records cannot be copied to the fallback topic, so only a delivery keeps them from being archived.
+                    // Its records cannot be copied to the fallback topic, so only a delivery keeps
+                    // them from being archived.
                     let (Some(topic), Some(offset)) = (&opened.topic, at_risk) else {
                         opened.too_large_at = offset;
                         return Some(opened);
@@ -419,7 +424,8 @@ fn verify_tickets<'a>(
     })
 }
 
-/// Returns the records that may have the ticket header, when the topic or the cluster id is unknown.
+/// Returns the records that may have the ticket header, when the topic or the cluster id is
+/// unknown.
 fn unverifiable_tickets(
     batch: &OpenBatch,
     first: u32,

@@ -1,9 +1,12 @@
-//! Remembers the reads that a connection's response left unfinished, so that its next response can use what they found.
+//! Remembers the reads that a connection's response left unfinished, so that its next response can
+//! use what they found.
 //!
-//! The shared cache forgets a loss within seconds, because the object may be restored. A consumer that is away for longer would
-//! otherwise start the same lookup with every request, and never see it end.
+//! The shared cache forgets a loss within seconds, because the object may be restored. A consumer
+//! that is away for longer would otherwise start the same lookup with every request, and never see
+//! it end.
 //!
-//! Invariant: a read is reused only for the same record, and only in the connection's next response that includes its partition.
+//! Invariant: a read is reused only for the same record, and only in the connection's next response
+//! that includes its partition.
 
 use std::collections::HashMap;
 

@@ -26,7 +26,8 @@ fn request(
     topics: Topics<'_>,
     forgotten: Topics<'_>,
 ) -> (FetchRequestLayout, Vec<u8>) {
-    // Zeros for the frame head, client id, replica id, `max_wait_ms`, `min_bytes`, `max_bytes` and isolation level.
+    // Zeros for the frame head, client id, replica id, `max_wait_ms`, `min_bytes`, `max_bytes` and
+    // isolation level.
     let mut frame = vec![0; 12 + 2 + 4 * 4 + 1];
     frame.extend([id, epoch].into_iter().flat_map(i32::to_be_bytes));
     let position = [&offset.to_be_bytes()[..], &[0; 8], &1_024_i32.to_be_bytes()].concat();

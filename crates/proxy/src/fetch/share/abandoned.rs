@@ -1,8 +1,10 @@
-//! Protects acquired records that their consumer will not receive, so that the broker does not archive them unnoticed.
+//! Protects acquired records that their consumer will not receive, so that the broker does not
+//! archive them unnoticed.
 //!
-//! The broker offers such records again as soon as their lock ends. Their partition is therefore paused for the group
-//! until they can be delivered. Other replicas, and this one after a restart, do not know of the pause and may use up
-//! further deliveries, so tickets that were delivered repeatedly are also copied to the fallback topic.
+//! The broker offers such records again as soon as their lock ends. Their partition is therefore
+//! paused for the group until they can be delivered. Other replicas, and this one after a restart,
+//! do not know of the pause and may use up further deliveries, so tickets that were delivered
+//! repeatedly are also copied to the fallback topic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +25,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which the broker is asked whether the records were deleted.
 const DELETION_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Holds `pause` until the records can be delivered or are deleted, or until the group has left. Shutdown waits for `token`,
-/// which is held until any copies have been started. Returns the pins of the values that can be delivered.
+/// Holds `pause` until the records can be delivered or are deleted, or until the group has left.
+/// Shutdown waits for `token`, which is held until any copies have been started. Returns the pins
+/// of the values that can be delivered.
 pub(super) async fn protect(
     shared: Arc<Shared>,
     partition: SharePartition,

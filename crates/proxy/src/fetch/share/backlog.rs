@@ -1,4 +1,5 @@
-//! Keeps the records that a connection has acquired and not delivered yet, and sizes its next acquisition.
+//! Keeps the records that a connection has acquired and not delivered yet, and sizes its next
+//! acquisition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +18,13 @@ use crate::shared::Shared;
 
 /// The number of records that a connection may acquire before anything is known about their values.
 const INITIAL_WINDOW: u64 = 16;
-/// The size that a value which has not been seen yet is assumed to have: producers' default limit. With a topic's largest value
-/// instead, one of 30 MB would leave 40 records a second.
+/// The size that a value which has not been seen yet is assumed to have: producers' default limit.
+/// With a topic's largest value instead, one of 30 MB would leave 40 records a second.
 const ASSUMED_VALUE_BYTES: u64 = 1 << 20;
 /// The factor by which the window grows after a response that filled it and withheld nothing.
 const GROWTH_FACTOR: u64 = 4;
-/// The age of withheld records from which each response halves the window, because the store or the consumer is slow.
+/// The age of withheld records from which each response halves the window, because the store or the
+/// consumer is slow.
 const SLOW_AFTER: Duration = Duration::from_secs(2);
 
 /// The state that a share session and its requests in flight share.
@@ -40,7 +42,8 @@ impl SharedBacklog {
     }
 }
 
-/// The undelivered records of one connection. Records that are removed from it undelivered are abandoned.
+/// The undelivered records of one connection. Records that are removed from it undelivered are
+/// abandoned.
 #[derive(Debug)]
 pub(super) struct Backlog {
     partitions: BTreeMap<SharePartition, Entry>,
@@ -122,8 +125,8 @@ impl Backlog {
         self.partitions.retain(|partition, _| keep(partition));
     }
 
-    /// Adds records that were just acquired. They are abandoned after half of `lock_timeout`, because a consumer that
-    /// received them later would have too little time to process them.
+    /// Adds records that were just acquired. They are abandoned after half of `lock_timeout`,
+    /// because a consumer that received them later would have too little time to process them.
     pub(super) fn insert(
         &mut self,
         shared: &Arc<Shared>,
@@ -157,15 +160,17 @@ impl Backlog {
             let pause = withheld.pause;
             let pause = pause.unwrap_or_else(|| shared.share_pauses.pause(&key, &topic));
             let pins = abandoned::protect(shared, key.1, pause, withheld.acquired, token).await;
-            // A slow consumer acquires the records again with its first request after their lock has ended. Its response then has
-            // little time for reads, so the values must outlast the cache's usual age.
+            // A slow consumer acquires the records again with its first request after their lock
+            // has ended. Its response then has little time for reads, so the values must outlast
+            // the cache's usual age.
             if is_consumer_late && let Some(_pins) = pins {
                 tokio::time::sleep(timeout.saturating_add(lock_timeout)).await;
             }
         });
     }
 
-    /// Records what remains of a partition's records after a response, and whether a ticket among them is blocked.
+    /// Records what remains of a partition's records after a response, and whether a ticket among
+    /// them is blocked.
     pub(super) fn update(
         &mut self,
         shared: &Shared,
@@ -194,8 +199,9 @@ impl Backlog {
         }
     }
 
-    /// Returns the number of records that a request may acquire. `response_bytes` is its response's limit, if one of its topics
-    /// has had a value offloaded. Small records then do not raise the number above what a run of large ones leaves room for.
+    /// Returns the number of records that a request may acquire. `response_bytes` is its response's
+    /// limit, if one of its topics has had a value offloaded. Small records then do not raise the
+    /// number above what a run of large ones leaves room for.
     pub(super) fn window(&self, response_bytes: Option<u64>) -> i32 {
         let cap = response_bytes.map_or(u64::MAX, |bytes| {
             (bytes / ASSUMED_VALUE_BYTES).max(INITIAL_WINDOW)
@@ -203,13 +209,14 @@ impl Backlog {
         i32::try_from(self.window.min(cap)).unwrap_or(i32::MAX)
     }
 
-    /// Returns whether the window, which follows the sizes of recent values, is larger than this many records.
+    /// Returns whether the window, which follows the sizes of recent values, is larger than this
+    /// many records.
     pub(super) fn has_outgrown(&self, records: i32) -> bool {
         self.window > records.unsigned_abs().into()
     }
 
-    /// Adapts the window to a response that acquired `records` with `value_bytes` of offloaded values, so that the next
-    /// acquisition fits into `response_bytes`.
+    /// Adapts the window to a response that acquired `records` with `value_bytes` of offloaded
+    /// values, so that the next acquisition fits into `response_bytes`.
     pub(super) fn resize_window(&mut self, records: u64, value_bytes: u64, response_bytes: u64) {
         if records >= self.window && self.is_empty() {
             self.window = self.window.saturating_mul(GROWTH_FACTOR);

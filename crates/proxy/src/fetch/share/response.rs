@@ -1,5 +1,5 @@
-//! Rewrites a ShareFetch response: redeems its tickets, adds records that earlier responses withheld, and adds the errors
-//! of refused topics.
+//! Rewrites a ShareFetch response: redeems its tickets, adds records that earlier responses
+//! withheld, and adds the errors of refused topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +34,9 @@ pub(crate) struct TrackedShareFetch {
     pub(super) refused: Vec<(SharePartition, ShareRefusal<'static>)>,
     /// The client's own `max_bytes`; `None` if the request only acknowledges records.
     pub(super) max_bytes: Option<i32>,
-    /// The earliest time for a response without records, if partitions were kept from the broker. A broker responds
-    /// immediately to an empty session, and the client would repeat its request in a tight loop.
+    /// The earliest time for a response without records, if partitions were kept from the broker. A
+    /// broker responds immediately to an empty session, and the client would repeat its request in
+    /// a tight loop.
     pub(super) empty_response_at: Option<Instant>,
     /// The consumer's absence before this request.
     pub(in crate::fetch) absence: Duration,
@@ -131,8 +132,8 @@ impl TrackedShareFetch {
         })))
     }
 
-    /// Collects the withheld records and those of the response. The latter join the backlog before anything waits, so
-    /// that they are protected if the client disconnects.
+    /// Collects the withheld records and those of the response. The latter join the backlog before
+    /// anything waits, so that they are protected if the client disconnects.
     fn job(
         &self,
         frame: &Bytes,
@@ -143,7 +144,8 @@ impl TrackedShareFetch {
             Ok(millis @ 1..) => Duration::from_millis(millis),
             _ => DEFAULT_LOCK_TIMEOUT,
         };
-        // The consumer will need as much of its locks as last time. If that is all of them, a shorter wait saves nothing.
+        // The consumer will need as much of its locks as last time. If that is all of them, a
+        // shorter wait saves nothing.
         let spare = lock_timeout.checked_sub(self.absence);
         let mut job = Job {
             shared: Arc::clone(&ctx.shared),
@@ -162,7 +164,8 @@ impl TrackedShareFetch {
         };
         let mut backlog = self.backlog.lock();
         for entry in &response.partitions {
-            // A partition's leader may have changed, or a pipelined request has acquired more of it.
+            // A partition's leader may have changed, or a pipelined request has acquired more of
+            // it.
             if (entry.error_code != 0 || !entry.acquired.is_empty())
                 && backlog.contains(&entry.partition)
             {
@@ -225,7 +228,8 @@ impl TrackedShareFetch {
         (job, redeemed)
     }
 
-    /// Updates the backlog. Returns the changed entries of the response, and the size of the newly acquired values.
+    /// Updates the backlog. Returns the changed entries of the response, and the size of the newly
+    /// acquired values.
     fn settle(
         &self,
         shared: &Shared,
@@ -267,7 +271,8 @@ impl TrackedShareFetch {
     }
 }
 
-/// Returns a partition's topic if its tickets are redeemed for this client, and whether its id is unknown.
+/// Returns a partition's topic if its tickets are redeemed for this client, and whether its id is
+/// unknown.
 fn claim_topic(id: [u8; 16], ctx: &mut Context) -> (Option<Arc<ClaimTopic>>, bool) {
     match ctx.topics.resolve(&ctx.shared, TopicKey::Id(id)) {
         Resolved::Topic(handle) => (handle.claim_topic(&ctx.shared), false),

@@ -1,7 +1,9 @@
-//! Tracks a connection's share session, and decides which partitions and how many records each request may acquire.
+//! Tracks a connection's share session, and decides which partitions and how many records each
+//! request may acquire.
 //!
-//! A paused partition leaves the broker's session and stays in the client's. A refused topic is removed from each
-//! request, and each response reports an error for it, as a broker does for a topic that the client may not read.
+//! A paused partition leaves the broker's session and stays in the client's. A refused topic is
+//! removed from each request, and each response reports an error for it, as a broker does for a
+//! topic that the client may not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,8 +31,9 @@ use crate::pipeline::Context;
 use crate::shared::Shared;
 use crate::topics::Resolved;
 
-/// The refusal for `hold`, which promises that no consumer moves past a lost value. The broker breaks that promise after
-/// a few deliveries, and a deployment that holds may have no fallback topic to keep the record.
+/// The refusal for `hold`, which promises that no consumer moves past a lost value. The broker
+/// breaks that promise after a few deliveries, and a deployment that holds may have no fallback
+/// topic to keep the record.
 const HOLDS_LOST_VALUES: ShareRefusal<'static> = ShareRefusal {
     error_code: TOPIC_AUTHORIZATION_FAILED,
     text: "sizegate: this topic keeps large values in an object store, and share groups cannot wait for a lost value: \
@@ -60,7 +63,8 @@ const FINAL_EPOCH: i32 = -1;
 const MAX_LOOKUPS: usize = 1_000;
 /// The maximum delay of an empty response, which is the Java client's default `fetch.max.wait.ms`.
 const MAX_EMPTY_DELAY: Duration = Duration::from_millis(500);
-/// Nothing more is acquired once the abandoned records of all groups take the memory for values divided by this.
+/// Nothing more is acquired once the abandoned records of all groups take the memory for values
+/// divided by this.
 const KEPT_MEMORY_DIVISOR: u64 = 4;
 /// The approximate memory per topic and per partition.
 const TOPIC_BYTES: usize = 128;
@@ -111,8 +115,9 @@ impl ShareSession {
         ])
     }
 
-    /// Records a request, and returns its state and the frame for the broker. Returns `None` if the client must open a
-    /// new session, because this one is unknown or the refusal of one of its topics has changed.
+    /// Records a request, and returns its state and the frame for the broker. Returns `None` if the
+    /// client must open a new session, because this one is unknown or the refusal of one of its
+    /// topics has changed.
     ///
     /// # Errors
     /// Fails if the session has more partitions than can be tracked.
@@ -280,12 +285,13 @@ impl ShareSession {
         let response_bytes = || response_bytes(&ctx.shared, asked.max_bytes);
         let window = backlog.window(acquisition.holds_tickets.then(response_bytes));
         if acquisition.expects_tickets && window < asked.max_records {
-            // The broker counts the bytes of tickets, whereas the client's minimum refers to the values.
+            // The broker counts the bytes of tickets, whereas the client's minimum refers to the
+            // values.
             limits.min_bytes = asked.min_bytes.min(1);
             limits.max_records = window;
             limits.batch_size = asked.batch_size.min(window);
-            // In record-limit mode, the broker sends the whole batch again for each part that is acquired. Only large values
-            // justify that cost.
+            // In record-limit mode, the broker sends the whole batch again for each part that is
+            // acquired. Only large values justify that cost.
             if !backlog.has_outgrown(window) {
                 limits.acquire_mode = asked.acquire_mode.and(Some(ShareLimits::RECORD_LIMIT_MODE));
             }
@@ -309,14 +315,16 @@ impl ShareSession {
         match request.epoch {
             // An opening request lists the whole session, and has no acknowledgements.
             INITIAL_EPOCH => changes.removed.extend(&paused),
-            // An entry with acknowledgements adds its partition again, so every request repeats these.
+            // An entry with acknowledgements adds its partition again, so every request repeats
+            // these.
             _ => changes.forgotten.clone_from(&paused),
         }
         self.paused = paused;
         changes
     }
 
-    /// Looks up unknown topic ids in the background, unless a lookup for this connection is still running.
+    /// Looks up unknown topic ids in the background, unless a lookup for this connection is still
+    /// running.
     fn look_up_unknown(&self, shared: &Arc<Shared>) {
         let unknown = self.topics.iter().filter(|(_, topic)| {
             topic
@@ -388,7 +396,8 @@ fn refusal(id: TopicId, ctx: &mut Context) -> Option<ShareRefusal<'static>> {
     Some(refusal)
 }
 
-/// Returns a topic's compaction, or `Disabled` if that does not matter because none of its values could be skipped.
+/// Returns a topic's compaction, or `Disabled` if that does not matter because none of its values
+/// could be skipped.
 fn compaction(topic: &ClaimTopic, shared: &Shared) -> Compaction {
     let actions = [topic.rules.on_missing, topic.rules.on_corrupt];
     let may_skip = topic.expects_tickets && actions != [UnredeemedAction::Pass; 2];

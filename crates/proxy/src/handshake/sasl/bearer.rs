@@ -1,7 +1,7 @@
 //! Reads the subject of the JSON Web Token in an OAUTHBEARER message (RFC 7628, RFC 7519).
 //!
-//! The token is not validated here, so its subject means nothing until the broker has accepted it. The message's
-//! `authzid` is ignored: it is not signed, and a broker need not check it.
+//! The token is not validated here, so its subject means nothing until the broker has accepted it.
+//! The message's `authzid` is ignored: it is not signed, and a broker need not check it.
 
 use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
@@ -16,11 +16,12 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// The start of the pair that holds the token, in `n,[a=authzid],^Aauth=Bearer TOKEN^A[key=value^A…]^A`.
+/// The start of the pair that holds the token, in `n,[a=authzid],^Aauth=Bearer
+/// TOKEN^A[key=value^A…]^A`.
 const AUTH: &[u8] = b"\x01auth=";
 
-/// Returns the `sub` claim, or `None` if the token is opaque or encrypted, or has no usable subject. Like Kafka, it takes the
-/// last token of a message and the last `sub` of a token.
+/// Returns the `sub` claim, or `None` if the token is opaque or encrypted, or has no usable
+/// subject. Like Kafka, it takes the last token of a message and the last `sub` of a token.
 pub(super) fn subject(message: &[u8]) -> Option<String> {
     let value = message
         .get(token_position(message)?..)?
@@ -47,8 +48,9 @@ fn token_position(message: &[u8]) -> Option<usize> {
     message.windows(AUTH.len()).rposition(|start| start == AUTH)
 }
 
-/// Returns the positions of the other keys that a broker could take for `auth`. The caller renames them, because a broker that
-/// validated one of their tokens would let the client claim any name in the last one.
+/// Returns the positions of the other keys that a broker could take for `auth`. The caller renames
+/// them, because a broker that validated one of their tokens would let the client claim any name in
+/// the last one.
 pub(super) fn rival_keys(message: &[u8]) -> impl Iterator<Item = usize> {
     let used = token_position(message);
     let starts = message.windows(AUTH.len()).enumerate();

@@ -1,6 +1,8 @@
-//! Explains failed logins with mechanisms that are bound to the host name that the client connects to.
+//! Explains failed logins with mechanisms that are bound to the host name that the client connects
+//! to.
 //!
-//! Behind a proxy, that name is not the broker's. Neither the client's error nor the broker's mentions the proxy.
+//! Behind a proxy, that name is not the broker's. Neither the client's error nor the broker's
+//! mentions the proxy.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -53,8 +55,8 @@ impl HostBound {
         }
     }
 
-    /// Returns whether a response without an error is the last of its exchange. GSSAPI ends with an empty message (RFC
-    /// 4752, section 3.2), and `AWS_MSK_IAM` has only one round.
+    /// Returns whether a response without an error is the last of its exchange. GSSAPI ends with an
+    /// empty message (RFC 4752, section 3.2), and `AWS_MSK_IAM` has only one round.
     const fn is_last(self, message: &[u8]) -> bool {
         matches!(self, Self::AwsMskIam) || message.is_empty()
     }
@@ -70,8 +72,8 @@ enum Progress {
     Complete,
 }
 
-/// One login attempt. A client that gets no Kerberos ticket just disconnects, so an attempt that has not completed is
-/// logged when it is dropped.
+/// One login attempt. A client that gets no Kerberos ticket just disconnects, so an attempt that
+/// has not completed is logged when it is dropped.
 pub(crate) struct HostBoundLogin {
     mechanism: HostBound,
     progress: Mutex<Progress>,

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::{Budget, Lease};
 
-/// The charge for a connection's state other than frames and write queues, such as cached topics and in-flight
-/// requests. It grows in steps, so an ordinary connection never touches the budget for it.
+/// The charge for a connection's state other than frames and write queues, such as cached topics
+/// and in-flight requests. It grows in steps, so an ordinary connection never touches the budget
+/// for it.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     lease: Lease,

@@ -1,8 +1,8 @@
 //! Allocates the memory by which buffered Fetch responses may exceed their basic size.
 //!
-//! A busy consumer holds its prefetched response for seconds. Growth may therefore use only half of the responses'
-//! memory, and the other half serves consumers at the basic size. Growth is charged when the request is sent, because many
-//! requests can be in flight.
+//! A busy consumer holds its prefetched response for seconds. Growth may therefore use only half of
+//! the responses' memory, and the other half serves consumers at the basic size. Growth is charged
+//! when the request is sent, because many requests can be in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,7 +13,8 @@ use super::ledger::Party;
 /// The size that every response may have.
 const BASIC_BYTES: i32 = 1024 * 1024;
 
-/// The bytes by which one response may grow. When the response arrives, its own reservation replaces this charge.
+/// The bytes by which one response may grow. When the response arrives, its own reservation
+/// replaces this charge.
 #[derive(Debug)]
 pub(crate) struct Growth {
     budget: Arc<Budget>,

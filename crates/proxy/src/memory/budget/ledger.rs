@@ -1,13 +1,14 @@
 //! Keeps the accounts of one memory pool, and admits its waiters in the order of their arrival.
 //!
-//! A frame announces the most that the work on it may need. The largest announcement among the admitted frames is the pool's
-//! reserve, which no frame may take. All frames share the one reserve, and their work takes turns in it.
+//! A frame announces the most that the work on it may need. The largest announcement among the
+//! admitted frames is the pool's reserve, which no frame may take. All frames share the one
+//! reserve, and their work takes turns in it.
 //!
-//! Invariant: work never waits while it holds other work. The reserve therefore becomes free again, and every admitted frame
-//! can finish.
+//! Invariant: work never waits while it holds other work. The reserve therefore becomes free again,
+//! and every admitted frame can finish.
 //!
-//! A waiter is overtaken only if that cannot delay it: by other parties while its own share is full, and by work that fits
-//! into the reserve.
+//! A waiter is overtaken only if that cannot delay it: by other parties while its own share is
+//! full, and by work that fits into the reserve.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,7 +70,8 @@ enum Shortage {
     Share(Party),
 }
 
-/// A pool of memory. Anything that is larger than the pool is admitted while the pool is empty, and so runs alone.
+/// A pool of memory. Anything that is larger than the pool is admitted while the pool is empty, and
+/// so runs alone.
 #[derive(Debug)]
 pub(super) struct Ledger {
     pub capacity_bytes: usize,
@@ -118,7 +120,8 @@ impl Accounts {
         self.party_bytes.get(&party).copied().unwrap_or(0)
     }
 
-    /// Returns the reason for which `need` must wait behind the waiters that have the current `shortages`.
+    /// Returns the reason for which `need` must wait behind the waiters that have the current
+    /// `shortages`.
     fn shortage(&self, need: Need, capacity_bytes: usize) -> Option<Shortage> {
         let is_awaited = |shortage| self.shortages.contains(&shortage);
         if let Some(Share { party, max_bytes }) = need.share {
@@ -275,7 +278,8 @@ impl Ledger {
         Some(self.ticket(need, None))
     }
 
-    /// Takes memory for work that cannot wait, ahead of all waiters. Its request already holds `own_bytes` of the pool.
+    /// Takes memory for work that cannot wait, ahead of all waiters. Its request already holds
+    /// `own_bytes` of the pool.
     pub(super) fn take_free(self: &Arc<Self>, bytes: usize, own_bytes: usize) -> Option<Ticket> {
         let mut accounts = self.accounts.lock();
         let need = Need::work(bytes);

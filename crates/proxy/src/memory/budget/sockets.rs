@@ -1,7 +1,9 @@
-//! Counts the bytes that wait in the sockets of blocked connections, which a container's limit includes.
+//! Counts the bytes that wait in the sockets of blocked connections, which a container's limit
+//! includes.
 //!
-//! Sockets have an allowance of their own, and above it they take from the large pool. The kernel fills them without asking,
-//! so the total can still outgrow the limit. The connections that have been blocked for longest are then evicted.
+//! Sockets have an allowance of their own, and above it they take from the large pool. The kernel
+//! fills them without asking, so the total can still outgrow the limit. The connections that have
+//! been blocked for longest are then evicted.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -18,7 +20,8 @@ use crate::memory::pool::to_usize;
 /// The peer for which a connection waits, in the order in which connections are evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Blocker {
-    /// The client has read nothing since this time. A consumer loses nothing by a close, because it fetches again.
+    /// The client has read nothing since this time. A consumer loses nothing by a close, because it
+    /// fetches again.
     Client(Instant),
     /// The client has only just blocked the connection.
     RecentClient,
@@ -75,8 +78,9 @@ impl Budget {
 
     /// Returns the part of the large pool that sockets of this size take.
     ///
-    /// The memory that they share with a claim check may be in use, so they make up for it with up to a quarter of the pool.
-    /// Requests and responses can then still fill their half, and each leaves the other a quarter.
+    /// The memory that they share with a claim check may be in use, so they make up for it with up
+    /// to a quarter of the pool. Requests and responses can then still fill their half, and each
+    /// leaves the other a quarter.
     fn excess_bytes(&self, socket_bytes: usize) -> usize {
         let allowance_bytes = to_usize(self.sizes.socket_bytes);
         let own_bytes = allowance_bytes.saturating_sub(to_usize(self.sizes.shared_socket_bytes));
@@ -116,7 +120,8 @@ impl SocketCharge {
         }
     }
 
-    /// Records the bytes that the connection's sockets hold now, and evicts connections if the total exceeds the limit.
+    /// Records the bytes that the connection's sockets hold now, and evicts connections if the
+    /// total exceeds the limit.
     pub(crate) fn update(&mut self, bytes: usize, blocker: Blocker) {
         let budget = &self.budget;
         let old_key = self.key;

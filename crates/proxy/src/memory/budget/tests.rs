@@ -1,4 +1,5 @@
-//! Tests each rule of the memory budget in isolation. `crate::simulation` tests them together, in real connections.
+//! Tests each rule of the memory budget in isolation. `crate::simulation` tests them together, in
+//! real connections.
 
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -196,7 +197,8 @@ fn sockets_that_share_the_memory_of_a_claim_check_take_at_most_a_quarter_of_the_
         store.path().display()
     ));
     let budget = &shared.budget;
-    // The large pool has 76 MiB. Sockets have a separate allowance of 20 MiB, plus the 1.6 MiB that the pools leave unused.
+    // The large pool has 76 MiB. Sockets have a separate allowance of 20 MiB, plus the 1.6 MiB that
+    // the pools leave unused.
     for (socket_mib, response_mib, request_mib) in [(21, 38, 38), (31, 38, 28), (100, 38, 19)] {
         let mut sockets = SocketCharge::new(budget);
         sockets.update(socket_mib * MIB, Blocker::Neither);

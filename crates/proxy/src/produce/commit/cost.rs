@@ -16,7 +16,8 @@ use crate::report::Report;
 use crate::topics::TopicHandle;
 
 impl Evaluator {
-    /// Counts the records of a batch that is or would be refused with `error_code`, and returns what its client loses.
+    /// Counts the records of a batch that is or would be refused with `error_code`, and returns
+    /// what its client loses.
     pub(super) fn count_cost(
         &self,
         measured: &Measured,
@@ -35,7 +36,8 @@ impl Evaluator {
             return Vec::new();
         }
         let may_split = self.acks().client_waits() && error_code == MESSAGE_TOO_LARGE;
-        // An idempotent kafka-python 3 splits the batch, but delivers only the records before the oversized one.
+        // An idempotent kafka-python 3 splits the batch, but delivers only the records before the
+        // oversized one.
         let is_split = may_split && client.splits_refused_batches(false);
         let collateral = if may_split && client.splits_refused_batches(header.producer_id >= 0) {
             0
@@ -115,7 +117,8 @@ impl Evaluator {
     }
 }
 
-/// Counts the records behind the oversized one, for a client that halves a refused batch and stops at that record.
+/// Counts the records behind the oversized one, for a client that halves a refused batch and stops
+/// at that record.
 fn lost_behind(index: u32, records: u32, enforcement: Enforcement) -> u64 {
     u64::from(match enforcement {
         // The half with the oversized record is refused again, and is counted then.
@@ -125,7 +128,8 @@ fn lost_behind(index: u32, records: u32, enforcement: Enforcement) -> u64 {
     })
 }
 
-/// Returns the note on how to keep the records that fail with a batch, unless the refusal says why the rule's action did not.
+/// Returns the note on how to keep the records that fail with a batch, unless the refusal says why
+/// the rule's action did not.
 fn protection(measured: &Measured, error_code: i16, client: &ClientInfo) -> Option<RefusalNote> {
     let topic = &measured.topic;
     let policy = &measured.topic.policy;
@@ -144,8 +148,8 @@ fn protection(measured: &Measured, error_code: i16, client: &ClientInfo) -> Opti
     (!has_action).then_some(RefusalNote::Unprotected(action))
 }
 
-/// Returns the note for a producer that fails its later records after a refusal. sizegate never sees them, so it cannot count
-/// them.
+/// Returns the note for a producer that fails its later records after a refusal. sizegate never
+/// sees them, so it cannot count them.
 fn producer_stop(
     Measured { header, topic, .. }: &Measured,
     client: &ClientInfo,
@@ -186,7 +190,8 @@ fn is_too_large_alone(violation: &Violation, facts: &BatchFacts) -> bool {
     let (Some(Size::Exact(bytes)), Some(largest)) = (facts.uncompressed, facts.largest) else {
         return false;
     };
-    // The largest record may compress to fit. The others take at most their uncompressed size on the wire.
+    // The largest record may compress to fit. The others take at most their uncompressed size on
+    // the wire.
     let others_bytes = bytes.saturating_sub(largest.record_bytes);
     facts.wire_bytes.saturating_sub(others_bytes) > violation.limit.value
 }

@@ -33,8 +33,8 @@ impl Evaluator {
         }
     }
 
-    /// Counts each gate at which a batch is near the limit. Call it only for a batch that is within all limits: an
-    /// enforcing rule would not have inspected any other.
+    /// Counts each gate at which a batch is near the limit. Call it only for a batch that is within
+    /// all limits: an enforcing rule would not have inspected any other.
     #[inline]
     pub(crate) fn count_near(&self, measured: &Measured, request_bytes: u64) {
         let topic = &measured.topic;
@@ -50,8 +50,8 @@ impl Evaluator {
         }
     }
 
-    /// Checks whether a record lingered needlessly in its producer. This costs a few integer operations, and a read of the clock
-    /// for a large record.
+    /// Checks whether a record lingered needlessly in its producer. This costs a few integer
+    /// operations, and a read of the clock for a large record.
     pub(crate) fn watch_linger(
         &mut self,
         measured: &Measured,
@@ -77,7 +77,8 @@ impl Evaluator {
         }
     }
 
-    /// Counts a batch whose tickets are forwarded, or will be when it is retried. Returns the number of its new objects.
+    /// Counts a batch whose tickets are forwarded, or will be when it is retried. Returns the
+    /// number of its new objects.
     pub(super) fn count_offloaded(
         &self,
         topic: &TopicHandle,
@@ -103,8 +104,8 @@ impl Evaluator {
     }
 }
 
-/// Returns whether the client may be the Java producer, the only one known to hold back a record that no other can
-/// join. Other producers send a batch as soon as it exceeds the batch size.
+/// Returns whether the client may be the Java producer, the only one known to hold back a record
+/// that no other can join. Other producers send a batch as soon as it exceeds the batch size.
 pub(crate) fn may_linger(client: &ClientInfo) -> bool {
     let software = client.software.as_ref();
     software.is_none_or(|software| LoopDetector::is_java(&software.name))

@@ -1,4 +1,5 @@
-//! Gathers the facts about a batch, its topic and its client from which [`RefusalBuilder`] writes a message.
+//! Gathers the facts about a batch, its topic and its client from which [`RefusalBuilder`] writes a
+//! message.
 
 use std::sync::Arc;
 
@@ -81,7 +82,8 @@ impl Evaluator {
     }
 }
 
-/// Lists the limits from the cluster that advice must respect. These include the cached ones that the evaluation did not need.
+/// Lists the limits from the cluster that advice must respect. These include the cached ones that
+/// the evaluation did not need.
 fn learned_limits(
     topic: &TopicHandle,
     applied: Learned,

@@ -1,21 +1,25 @@
-//! Keeps an idempotent producer's batches in order after one has failed that the producer will resend.
+//! Keeps an idempotent producer's batches in order after one has failed that the producer will
+//! resend.
 //!
-//! A broker that has no state for a producer accepts any sequence number. If later batches were forwarded, the broker
-//! would store them and reject the retry as out of order or duplicate, which librdkafka reports as delivered. Such batches
-//! are therefore **held**: they get `NOT_ENOUGH_REPLICAS (19)` instead of being forwarded.
+//! A broker that has no state for a producer accepts any sequence number. If later batches were
+//! forwarded, the broker would store them and reject the retry as out of order or duplicate, which
+//! librdkafka reports as delivered. Such batches are therefore **held**: they get
+//! `NOT_ENOUGH_REPLICAS (19)` instead of being forwarded.
 //!
-//! **After sizegate has failed a batch,** later ones are held until it is sent again or the producer gives up on it. Every client
-//! resends a batch after a retriable error. Java also resends a batch of several records after `MESSAGE_TOO_LARGE (10)`, in parts
-//! that keep its sequence numbers.
+//! **After sizegate has failed a batch,** later ones are held until it is sent again or the
+//! producer gives up on it. Every client resends a batch after a retriable error. Java also resends
+//! a batch of several records after `MESSAGE_TOO_LARGE (10)`, in parts that keep its sequence
+//! numbers.
 //!
-//! State per connection is enough: on a new connection, a client starts with its oldest unacknowledged batch. The
-//! retry may also have gone to another broker, while that was the leader. A connection is therefore closed if a later
-//! batch arrives long after the failure.
+//! State per connection is enough: on a new connection, a client starts with its oldest
+//! unacknowledged batch. The retry may also have gone to another broker, while that was the leader.
+//! A connection is therefore closed if a later batch arrives long after the failure.
 //!
-//! **After the broker has failed a batch,** a later one is held if it has waited in sizegate or unread in its socket, and its
-//! request may have begun to arrive before the error. Sent directly, it would have met the same fault; after the wait, the
-//! broker may have recovered. A held batch then holds the later ones like one that sizegate has failed, but never closes a
-//! connection. Sequence number 0, and a retry that begins after the error, are never held.
+//! **After the broker has failed a batch,** a later one is held if it has waited in sizegate or
+//! unread in its socket, and its request may have begun to arrive before the error. Sent directly,
+//! it would have met the same fault; after the wait, the broker may have recovered. A held batch
+//! then holds the later ones like one that sizegate has failed, but never closes a connection.
+//! Sequence number 0, and a retry that begins after the error, are never held.
 
 use std::time::Instant;
 
@@ -42,8 +46,8 @@ pub(crate) struct AddressedBatch<'a> {
 }
 
 impl Evaluator {
-    /// Holds each batch that would overtake a failed one. Requests must pass here in their order, and this one's first
-    /// byte was read at `read_at`.
+    /// Holds each batch that would overtake a failed one. Requests must pass here in their order,
+    /// and this one's first byte was read at `read_at`.
     #[cold]
     pub(super) fn hold_back_later_batches(
         &mut self,
@@ -88,7 +92,8 @@ impl Evaluator {
         self.evaluated = evaluated;
     }
 
-    /// Returns whether a batch that has waited must be held for an error of the broker, and if so records that.
+    /// Returns whether a batch that has waited must be held for an error of the broker, and if so
+    /// records that.
     fn hold_for_broker_error(
         &mut self,
         keys: Vec<Key>,
@@ -136,7 +141,8 @@ impl Evaluator {
         Ok(())
     }
 
-    /// Records that the batch of a topic entry and partition entry is answered with this error, if it will be resent.
+    /// Records that the batch of a topic entry and partition entry is answered with this error, if
+    /// it will be resent.
     pub(super) fn record_failure(
         &mut self,
         frame: &[u8],
@@ -189,7 +195,8 @@ impl Evaluator {
         })
     }
 
-    /// Returns the keys of an idempotent batch: by topic id if the request uses ids, then by name if that is known.
+    /// Returns the keys of an idempotent batch: by topic id if the request uses ids, then by name
+    /// if that is known.
     fn keys_of(&self, batch: &AddressedBatch<'_>, cache: &mut TopicCache) -> Vec<Key> {
         let AddressedBatch {
             topic,

@@ -26,14 +26,15 @@ use crate::refusal_topic::format_key;
 use crate::report::{ReceivedBatch, Report};
 use crate::topics::{Learned, TopicHandle};
 
-/// The maximum length of `record_errors`. The record count comes from the peer and cannot be trusted.
+/// The maximum length of `record_errors`. The record count comes from the peer and cannot be
+/// trusted.
 const MAX_FLAGGED_RECORDS: i32 = 65_536;
 
 /// The bytes that any refusal message may decompress: under a millisecond of zstd.
 const MIN_REFUSAL_DECODED_BYTES: u64 = 512 * 1024;
 
-/// The maximum bytes decompressed for a refusal message. Decoding as many bytes as arrived shows whether compression
-/// saved anything, and incompressible data decodes as fast as a copy.
+/// The maximum bytes decompressed for a refusal message. Decoding as many bytes as arrived shows
+/// whether compression saved anything, and incompressible data decodes as fast as a copy.
 const MAX_REFUSAL_DECODED_BYTES: u64 = 4 * 1024 * 1024;
 
 impl Evaluator {
@@ -143,7 +144,8 @@ impl Evaluator {
                 Enforcement::Observed if !is_inherited => {
                     self.count_cost(measured, &violation, enforcement, error_code, client)
                 }
-                // The first violation has counted the records, but splitting the batch may have cured only that one.
+                // The first violation has counted the records, but splitting the batch may have
+                // cured only that one.
                 Enforcement::AlsoObserved if !topic.policy.is_inherited(&violation) => {
                     Vec::from_iter(failed_transaction(measured, &violation, error_code, client))
                 }
@@ -255,7 +257,8 @@ impl Evaluator {
         });
     }
 
-    /// Returns the formatted key of the offending record, if the violation names one or the batch has only one.
+    /// Returns the formatted key of the offending record, if the violation names one or the batch
+    /// has only one.
     fn key_of_record(
         &self,
         measured: &Measured,
@@ -316,7 +319,8 @@ fn subject<'a>(measured: &'a Measured, batch: ReceivedBatch<'a>, learned: Learne
     }
 }
 
-/// Returns whether enforcing would divert or divide an observed batch, and the note that explains the result.
+/// Returns whether enforcing would divert or divide an observed batch, and the note that explains
+/// the result.
 fn predict_diversion(measured: &Measured, violation: &Violation) -> (bool, Option<RefusalNote>) {
     match (obstacle(measured), measured.attempt.as_deref()) {
         (
@@ -350,7 +354,8 @@ fn error_code_of(
     sizegate_policy::error_code(setting, gate, violation.unreadable.is_some(), is_loop)
 }
 
-/// Returns whether the client would split the batch unsuccessfully, and fail it only after its `flush()` has returned.
+/// Returns whether the client would split the batch unsuccessfully, and fail it only after its
+/// `flush()` has returned.
 fn is_noticed_too_late(measured: &Measured, violation: &Violation, client: &ClientInfo) -> bool {
     client.flushes_early() && java::is_split_futile(violation, &measured.facts)
 }
@@ -369,7 +374,8 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
     if measured.header.magic < 2 || (batch.len() as u64) < measured.facts.wire_bytes {
         return;
     }
-    // Allow a little more than the wire size, so that a barely compressed batch is measured to its end.
+    // Allow a little more than the wire size, so that a barely compressed batch is measured to its
+    // end.
     let wire_bytes = measured.facts.wire_bytes;
     let enough = wire_bytes.saturating_add(wire_bytes / 4);
     let max_bytes = enough.clamp(MIN_REFUSAL_DECODED_BYTES, MAX_REFUSAL_DECODED_BYTES);
@@ -395,8 +401,8 @@ pub(super) fn measure_for_message(measured: &mut Measured, batch: &[u8]) {
     measured.add_sizes(&inspection);
 }
 
-/// Returns the indexes for `record_errors`. Only INVALID_RECORD (87) gets any: with MESSAGE_TOO_LARGE (10) or
-/// POLICY_VIOLATION (44), they make librdkafka lose the error code.
+/// Returns the indexes for `record_errors`. Only INVALID_RECORD (87) gets any: with
+/// MESSAGE_TOO_LARGE (10) or POLICY_VIOLATION (44), they make librdkafka lose the error code.
 fn flagged_records(
     error_code: i16,
     is_loop: bool,

@@ -1,4 +1,5 @@
-//! Notes the senders of large records, from the sizes that a batch's verdict or sample has already shown.
+//! Notes the senders of large records, from the sizes that a batch's verdict or sample has already
+//! shown.
 
 use std::time::SystemTime;
 
@@ -9,7 +10,8 @@ use sizegate_telemetry::{MIN_SENDER_BYTES, Sender, TopicMetrics};
 use crate::client::ClientInfo;
 use crate::produce::state::Measured;
 
-/// Notes the sender of a batch that is as the client sent it, if it is known to hold a large record.
+/// Notes the sender of a batch that is as the client sent it, if it is known to hold a large
+/// record.
 #[inline]
 pub(crate) fn note_batch(metrics: &TopicMetrics, measured: &Measured, client: &ClientInfo) {
     let facts = &measured.facts;
@@ -43,7 +45,8 @@ pub(super) fn note_record(metrics: &TopicMetrics, size: Size, client: &ClientInf
     }
 }
 
-/// Returns the size of a batch's largest record. In an unopened batch, that record has at least the average size.
+/// Returns the size of a batch's largest record. In an unopened batch, that record has at least the
+/// average size.
 fn largest_record(measured: &Measured) -> Size {
     let facts = measured.facts_for_report();
     let all_bytes = facts

@@ -1,5 +1,5 @@
-//! Tests on seeded random cases that a refusal is complete, and that following its advice or `explain`'s gets the batch accepted.
-//! `REFUSAL_SEEDS` sets the number of cases.
+//! Tests on seeded random cases that a refusal is complete, and that following its advice or
+//! `explain`'s gets the batch accepted. `REFUSAL_SEEDS` sets the number of cases.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -22,7 +22,8 @@ use self::world::{HEADROOM_BYTES, Names, Refused, World};
 /// A limit that every generated batch meets.
 const AMPLE_BYTES: u64 = 500_000;
 
-/// The seeds of compressed batches that exceed their topic's limit, and whose largest record exceeds only the family's.
+/// The seeds of compressed batches that exceed their topic's limit, and whose largest record
+/// exceeds only the family's.
 const RARE_SEEDS: [u64; 3] = [15_745, 22_787, 39_908];
 
 /// The kinds of case that the generator must reach.
@@ -224,8 +225,8 @@ impl Case {
         self.kinds.extend(is_reached.then_some(kind));
     }
 
-    /// Checks that every sentence is also in the twin's message or replaces the twin's remedy, and that only advice and
-    /// details are missing.
+    /// Checks that every sentence is also in the twin's message or replaces the twin's remedy, and
+    /// that only advice and details are missing.
     fn check_sentences(&mut self, twin: &str) -> Outcome {
         let text = self.refused.record.text.clone();
         let own = sentences(&text);
@@ -328,10 +329,12 @@ impl Case {
         require_accepted(&world, "raising the limit")
     }
 
-    /// Checks that a single uncompressed record is told to compress if that is enough. `whole` is the uncut message.
+    /// Checks that a single uncompressed record is told to compress if that is enough. `whole` is
+    /// the uncut message.
     ///
-    /// sizegate withholds this advice on purpose in two cases. A rule's own remedy replaces it. And a record within 100 bytes of
-    /// another limit may count as exceeding it, because only bounds of its sizes are known.
+    /// sizegate withholds this advice on purpose in two cases. A rule's own remedy replaces it. And
+    /// a record within 100 bytes of another limit may count as exceeding it, because only bounds of
+    /// its sizes are known.
     fn check_compression_is_advised(&mut self, whole: &str) -> Outcome {
         let rule = self.world.config["rules"][0].clone();
         let applies = (self.world.records.len(), self.world.codec) == (1, Codec::None)
@@ -371,7 +374,8 @@ impl Case {
         } else if self.refused.record.gate == Gate::Codec && self.says(" Set ") {
             world.codec = codec_in(self.refused.record.text.split_once(" Set ").unwrap().1)
                 .ok_or("no codec is named")?;
-            // This advice is only about the codec rule, and the other codec can make the batch larger.
+            // This advice is only about the codec rule, and the other codec can make the batch
+            // larger.
             let gate = world.send().map(|again| again.record.gate);
             return require(gate != Some(Gate::Codec), "the advised codec is refused");
         } else if self.says("Disable compression") || self.says("compression.type=none") {
@@ -384,7 +388,8 @@ impl Case {
 
     /// Pastes the message into `explain`, and follows the steps in their order.
     ///
-    /// `explain` cannot know the size of a batch in another codec, so the steps are checked without the codec rule.
+    /// `explain` cannot know the size of a batch in another codec, so the steps are checked without
+    /// the codec rule.
     fn check_steps(&mut self) -> Outcome {
         self.world.config["rules"][0]
             .as_object_mut()
@@ -393,7 +398,8 @@ impl Case {
         let diagnosis =
             diagnose(&self.refused.record.text, &Question::default()).ok_or("not recognised")?;
         require(diagnosis.is_answerable, "explain cannot answer")?;
-        // Without the exact size, `explain` asks for `--value-bytes`. The cases in `large` follow the steps for a bound.
+        // Without the exact size, `explain` asks for `--value-bytes`. The cases in `large` follow
+        // the steps for a bound.
         if diagnosis
             .missing
             .contains(&sizegate_advice::explain::Missing::ExactSize)
@@ -421,7 +427,8 @@ fn sentences(text: &str) -> BTreeSet<String> {
     text.split_inclusive(". ").map(str::to_owned).collect()
 }
 
-/// Returns the codec that the first compression setting in a text selects, in the syntax of any client.
+/// Returns the codec that the first compression setting in a text selects, in the syntax of any
+/// client.
 fn codec_in(text: &str) -> Option<Codec> {
     static CODEC: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("compression.*?(zstd|lz4|none|nocompression)").unwrap());

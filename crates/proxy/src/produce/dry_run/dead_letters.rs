@@ -1,4 +1,5 @@
-//! Tests the headroom for dead letters with the proxy's evaluator, on generated configuration files and topic lists.
+//! Tests the headroom for dead letters with the proxy's evaluator, on generated configuration files
+//! and topic lists.
 
 mod model;
 
@@ -144,8 +145,8 @@ fn dead_letter(record: &Record, headroom_bytes: usize) -> Record {
         .unwrap()
 }
 
-/// Returns the exception that applies, if any. The reference lists these cases, in which sizegate may refuse the dead
-/// letter of an accepted record.
+/// Returns the exception that applies, if any. The reference lists these cases, in which sizegate
+/// may refuse the dead letter of an accepted record.
 fn exception(
     file: &File,
     name: &Name,

@@ -1,5 +1,5 @@
-//! Applies a family's batch limit to each record of a batch that exceeds it as a whole. A dead letter is one record, so the
-//! sum of the records does not matter.
+//! Applies a family's batch limit to each record of a batch that exceeds it as a whole. A dead
+//! letter is one record, so the sum of the records does not matter.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 

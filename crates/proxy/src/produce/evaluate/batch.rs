@@ -62,7 +62,8 @@ impl<'a> BatchEvaluator<'a> {
         self
     }
 
-    /// Applies the limits with which `batch` is rewritten. Every decode is deferred to the caller, which has decoders of its own.
+    /// Applies the limits with which `batch` is rewritten. Every decode is deferred to the caller,
+    /// which has decoders of its own.
     pub(super) fn in_place_of(mut self, batch: &ToRewrite) -> Self {
         self.learned = Some((Arc::clone(&batch.topic), batch.learned));
         self.has_threshold = false;
@@ -70,7 +71,8 @@ impl<'a> BatchEvaluator<'a> {
         self
     }
 
-    /// Ignores the topics' own limits from here on, because the broker will apply them itself or refuse the whole request.
+    /// Ignores the topics' own limits from here on, because the broker will apply them itself or
+    /// refuse the whole request.
     pub(super) fn use_rules_only(&mut self) {
         self.by_rules_only = true;
     }
@@ -89,7 +91,8 @@ impl<'a> BatchEvaluator<'a> {
         self.apply_policy(batch)
     }
 
-    /// Applies the policy of the batch's topic, without the limits that a family member only inherits.
+    /// Applies the policy of the batch's topic, without the limits that a family member only
+    /// inherits.
     #[inline]
     pub(super) fn apply_policy(&mut self, batch: &Batch<'_>) -> Outcome {
         if let Some(sizes) = &self.inspector.progress.unbuffered {
@@ -111,9 +114,11 @@ impl<'a> BatchEvaluator<'a> {
         outcome
     }
 
-    /// Makes the checks in the order in which they apply. The first that the batch does not pass decides.
+    /// Makes the checks in the order in which they apply. The first that the batch does not pass
+    /// decides.
     ///
-    /// The fast paths (`produce/fast_path`) and `unbuffered.rs` decide without this function, so a new check concerns them too.
+    /// The fast paths (`produce/fast_path`) and `unbuffered.rs` decide without this function, so a
+    /// new check concerns them too.
     fn check_in_order(&mut self, batch: &Batch<'_>) -> Outcome {
         if self.layout.version < FIRST_BATCH_VERSION {
             return self.check_message_set(batch);
@@ -123,7 +128,8 @@ impl<'a> BatchEvaluator<'a> {
         };
         let topic = batch.topic;
         let known = self.learned(batch.topic);
-        // The broker checks that a transaction has begun before it checks sizes, and only the broker knows that.
+        // The broker checks that a transaction has begun before it checks sizes, and only the
+        // broker knows that.
         let learned = known.leaving_own_to_broker(self.by_rules_only || header.is_transactional());
         // The usual case. Build the result in place, because `Measured` has hundreds of bytes.
         if learned.fits_alone(&topic.policy, header.wire_bytes())
@@ -166,8 +172,8 @@ impl<'a> BatchEvaluator<'a> {
         }
     }
 
-    /// Stops at the `batch` gate. An observed batch is inspected anyway: an operator who enforces the rule later needs to know
-    /// every gate that would refuse it.
+    /// Stops at the `batch` gate. An observed batch is inspected anyway: an operator who enforces
+    /// the rule later needs to know every gate that would refuse it.
     fn over_wire_size(
         &mut self,
         batch: &Batch<'_>,

@@ -1,5 +1,5 @@
-//! Predicts the checks that the broker makes before it checks sizes. A batch that fails one of them is forwarded, so that the
-//! client gets the broker's own error.
+//! Predicts the checks that the broker makes before it checks sizes. A batch that fails one of them
+//! is forwarded, so that the client gets the broker's own error.
 
 use sizegate_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, BatchPrefix, prefix};
 use sizegate_protocol::vocabulary::Codec;
@@ -27,8 +27,8 @@ pub(super) fn header_if_checked_for_size(
         .then_some(header)
 }
 
-/// Returns whether the broker would check this batch's size, provided that no further batch follows it. That requires
-/// one complete magic-2 batch with base offset 0 that passes the earlier checks
+/// Returns whether the broker would check this batch's size, provided that no further batch follows
+/// it. That requires one complete magic-2 batch with base offset 0 that passes the earlier checks
 /// (`RequestUtils.hasTransactionalRecords`, `ProduceRequest.validateRecords`, `LogValidator`).
 pub(crate) fn is_checked_for_size(layout: &ProduceLayout, header: &BatchHeader) -> bool {
     header.magic == 2
@@ -39,9 +39,9 @@ pub(crate) fn is_checked_for_size(layout: &ProduceLayout, header: &BatchHeader) 
         && (!header.is_transactional() || layout.is_transactional)
 }
 
-/// Predicts how the broker treats records that sizegate does not evaluate. The broker first examines the first
-/// batch of every partition (`RequestUtils.hasTransactionalRecords`), and then the records of the partitions that
-/// exist (`ProduceRequest.validateRecords`).
+/// Predicts how the broker treats records that sizegate does not evaluate. The broker first
+/// examines the first batch of every partition (`RequestUtils.hasTransactionalRecords`), and then
+/// the records of the partitions that exist (`ProduceRequest.validateRecords`).
 pub(super) fn leave_to_broker(layout: &ProduceLayout, bytes: &[u8]) -> Outcome {
     let version = layout.version;
     if version < FIRST_BATCH_VERSION {

@@ -1,7 +1,7 @@
 //! The `codec` gate: refuses a large batch whose codec its rule does not allow.
 //!
-//! The gate applies to batches that are within every size limit or only observed. Nothing here runs unless the rule has
-//! `codecs`.
+//! The gate applies to batches that are within every size limit or only observed. Nothing here runs
+//! unless the rule has `codecs`.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -17,8 +17,8 @@ use crate::produce::decode_key::Pass;
 use crate::produce::inspect::{Contents, InspectScope};
 use crate::produce::state::Measured;
 
-/// Applies the gate to a batch that exceeds an observed limit. An operator who enforces the rule later needs to
-/// know every gate that would refuse the batch.
+/// Applies the gate to a batch that exceeds an observed limit. An operator who enforces the rule
+/// later needs to know every gate that would refuse the batch.
 pub(super) fn observe_codec(
     inspector: &mut Inspector<'_>,
     batch: &Batch<'_>,
@@ -96,7 +96,8 @@ pub(super) fn check_codec(
     }
 }
 
-/// Returns the violation if the other gates' decode has already shown that the batch exceeds the threshold.
+/// Returns the violation if the other gates' decode has already shown that the batch exceeds the
+/// threshold.
 fn known_violation(rule: &CodecRule, measured: &Measured) -> Option<Violation> {
     if measured.proof != Some(Proof::Decode) || measured.header.magic != 2 {
         return None;

@@ -1,14 +1,14 @@
 //! Decides what must be confirmed with the broker before a batch is refused.
 //!
-//! A learned limit may be out of date, so it is read again unless it is at most 5 ms old. It is read from the
-//! connection's own broker, because brokers may have different defaults. If it cannot be confirmed, the batch is
-//! forwarded and the broker checks it.
+//! A learned limit may be out of date, so it is read again unless it is at most 5 ms old. It is
+//! read from the connection's own broker, because brokers may have different defaults. If it cannot
+//! be confirmed, the batch is forwarded and the broker checks it.
 //!
-//! A configured limit needs no confirmation, but its topic and partition must exist. An unknown partition may have just
-//! been added, so the connection's broker is asked for Metadata. If it has no such partition, sizegate returns the
-//! broker's own retriable error: UNKNOWN_TOPIC_OR_PARTITION (3) or UNKNOWN_TOPIC_ID (100). If the broker does not
-//! answer or hides the topic, the rule refuses. A batch that violates a rule is never forwarded just because its
-//! partition is unknown.
+//! A configured limit needs no confirmation, but its topic and partition must exist. An unknown
+//! partition may have just been added, so the connection's broker is asked for Metadata. If it has
+//! no such partition, sizegate returns the broker's own retriable error: UNKNOWN_TOPIC_OR_PARTITION
+//! (3) or UNKNOWN_TOPIC_ID (100). If the broker does not answer or hides the topic, the rule
+//! refuses. A batch that violates a rule is never forwarded just because its partition is unknown.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -45,8 +45,9 @@ enum ViolationStatus {
 }
 
 impl Evaluator {
-    /// Returns the phase that must come before a refusal: confirming that the topic and partition exist, so that the
-    /// broker would check the batch's size at all, and that a learned limit is still in force.
+    /// Returns the phase that must come before a refusal: confirming that the topic and partition
+    /// exist, so that the broker would check the batch's size at all, and that a learned limit is
+    /// still in force.
     pub(super) fn confirmation(&mut self, frame: &[u8], progress: &mut Progress) -> Option<Phase> {
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if outcomes.all(|outcome| outcome.to_confirm().is_none()) {
@@ -75,8 +76,8 @@ impl Evaluator {
             .collect()
     }
 
-    /// Evaluates these batches again with the configured limits only. A learned limit that does not apply must not hide
-    /// a rule that is violated inside the batch.
+    /// Evaluates these batches again with the configured limits only. A learned limit that does not
+    /// apply must not hide a rule that is violated inside the batch.
     pub(super) fn evaluate_by_rules(
         &mut self,
         frame: &[u8],
@@ -100,9 +101,9 @@ impl Evaluator {
         batches.into_decodes()?.settle(progress)
     }
 
-    /// Returns the topics to confirm, and the indexes in `evaluated` whose learned limit does not apply. A rule is
-    /// never waived for an unknown partition: another broker, or this one a moment later, may know it and store the
-    /// batch.
+    /// Returns the topics to confirm, and the indexes in `evaluated` whose learned limit does not
+    /// apply. A rule is never waived for an unknown partition: another broker, or this one a moment
+    /// later, may know it and store the batch.
     fn check_violations(&mut self, progress: &Progress) -> (Vec<ToConfirm>, Vec<usize>) {
         let mut topics: BTreeMap<Arc<str>, ToConfirm> = BTreeMap::new();
         let mut needs_confirmation = false;
@@ -159,13 +160,14 @@ impl Evaluator {
             }
         }
         self.evaluated = evaluated;
-        // Confirm all of them: a limit that is fresh now may be stale once the others are confirmed.
+        // Confirm all of them: a limit that is fresh now may be stale once the others are
+        // confirmed.
         let to_confirm = needs_confirmation.then(|| topics.into_values().collect());
         (to_confirm.unwrap_or_default(), inapplicable)
     }
 
-    /// Classifies one violation. `learned` is the exceeded limit, or `None` if the limit is configured or none is
-    /// involved.
+    /// Classifies one violation. `learned` is the exceeded limit, or `None` if the limit is
+    /// configured or none is involved.
     fn violation_status(
         &self,
         topic: &TopicHandle,
@@ -196,7 +198,8 @@ impl Evaluator {
         }
     }
 
-    /// Returns whether a learned limit has just been read and is the one that this connection's broker applies.
+    /// Returns whether a learned limit has just been read and is the one that this connection's
+    /// broker applies.
     fn is_current(&self, topic: &TopicHandle, limit: &Limit) -> bool {
         let owner = match (limit.source, &limit.name) {
             (LimitSource::Family, Some(member)) => topic.member(member),
@@ -214,7 +217,8 @@ impl Evaluator {
 }
 
 impl Outcome {
-    /// Returns the topic that must exist and the limit that must hold for this outcome to be a refusal.
+    /// Returns the topic that must exist and the limit that must hold for this outcome to be a
+    /// refusal.
     const fn to_confirm(&self) -> Option<(&Arc<TopicHandle>, Option<&Limit>)> {
         match self {
             Self::Over(measured, violation) => Some((&measured.topic, Some(&violation.limit))),
@@ -230,7 +234,8 @@ impl Outcome {
         }
     }
 
-    /// Replaces a refusal with the retriable error that the broker would return for a partition that it does not have.
+    /// Replaces a refusal with the retriable error that the broker would return for a partition
+    /// that it does not have.
     fn replace_with_error(&mut self, error_code: i16) {
         *self = match std::mem::replace(self, Self::Pass) {
             Self::Over(measured, _) => match measured.topic.policy.action {

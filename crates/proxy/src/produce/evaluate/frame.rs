@@ -1,10 +1,11 @@
-//! Enforces the broker's `socket.request.max.bytes` as the `frame` gate. The broker would close the connection without
-//! a response, and the client would resend the request until it times out. A request with several partitions has been
-//! split before it gets here, so this refuses a batch that does not fit alone. If the limit was learned only while such a request
-//! arrived, its batches get a retriable error instead, and the retry is split.
+//! Enforces the broker's `socket.request.max.bytes` as the `frame` gate. The broker would close the
+//! connection without a response, and the client would resend the request until it times out. A
+//! request with several partitions has been split before it gets here, so this refuses a batch that
+//! does not fit alone. If the limit was learned only while such a request arrived, its batches get
+//! a retriable error instead, and the retry is split.
 //!
-//! The setting is static. Each request is compared with the smallest value of any broker, which takes one atomic load.
-//! Only a larger request causes a lookup at the connection's own broker.
+//! The setting is static. Each request is compared with the smallest value of any broker, which
+//! takes one atomic load. Only a larger request causes a lookup at the connection's own broker.
 
 use sizegate_policy::{Limit, Size, Violation};
 use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
@@ -18,8 +19,8 @@ const NOT_SPLIT: Outcome = Outcome::Error(
     "sizegate: the request exceeds the broker's socket.request.max.bytes; retry it, and it will be sent in parts",
 );
 
-/// Refuses the batches that the other gates let through, if the request is still too large for the broker. Returns
-/// the label under which the request is counted.
+/// Refuses the batches that the other gates let through, if the request is still too large for the
+/// broker. Returns the label under which the request is counted.
 pub(crate) fn apply_frame_limit(
     layout: &ProduceLayout,
     acks: Acks,

@@ -1,7 +1,7 @@
 //! Divides a request's decoding between the connection's thread and background decodes.
 //!
-//! The place is chosen from a batch's headers before its decode starts, and the result is kept for later evaluations of
-//! the request. A valid batch is therefore decoded at most once.
+//! The place is chosen from a batch's headers before its decode starts, and the result is kept for
+//! later evaluations of the request. A valid batch is therefore decoded at most once.
 
 use sizegate_config::Decode;
 use sizegate_protocol::batch::BatchHeader;
@@ -16,13 +16,14 @@ use crate::produce::inspect::{
 };
 use crate::produce::state::{Phase, Progress};
 
-/// The maximum number of background decodes for one request. It takes one for the first evaluation, one for the batches
-/// whose learned limit turns out not to apply, and three more after each of these for the `codec` gate, the family and
-/// `offload.max_bytes`.
+/// The maximum number of background decodes for one request. It takes one for the first evaluation,
+/// one for the batches whose learned limit turns out not to apply, and three more after each of
+/// these for the `codec` gate, the family and `offload.max_bytes`.
 const MAX_DEFERRED_DECODES: u8 = 9;
 
-/// The factor by which a byte of gzip or zstd output counts against [`MAX_INLINE_BYTES`]. These codecs take three to four
-/// times as long as lz4 and snappy, and the worker's other connections wait meanwhile.
+/// The factor by which a byte of gzip or zstd output counts against [`MAX_INLINE_BYTES`]. These
+/// codecs take three to four times as long as lz4 and snappy, and the worker's other connections
+/// wait meanwhile.
 const SLOW_CODEC_COST: u64 = 4;
 
 /// The decodes of one evaluation.
@@ -109,7 +110,8 @@ impl<'a> Inspector<'a> {
             });
     }
 
-    /// Inspects a batch on the connection's thread, unless its decode would exceed the remaining budget.
+    /// Inspects a batch on the connection's thread, unless its decode would exceed the remaining
+    /// budget.
     pub(super) fn inspect_now(
         &mut self,
         key: DecodeKey,
@@ -124,7 +126,8 @@ impl<'a> Inspector<'a> {
             limits,
             scope,
         };
-        // With `never`, the configuration has no limit that needs a decode. Proofs from the header are still used.
+        // With `never`, the configuration has no limit that needs a decode. Proofs from the header
+        // are still used.
         if self.decode == Decode::Never {
             return with_scratch(|scratch| inspect_batch(batch, &mut 0, scratch));
         }

@@ -12,8 +12,8 @@ use crate::produce::evaluator::Evaluator;
 use crate::produce::state::{FrameLimit, Phase, Progress};
 
 impl Evaluator {
-    /// Evaluates a complete frame with the results in `progress`, and returns its phase. Each phase relies on the
-    /// outcomes that those before it have settled.
+    /// Evaluates a complete frame with the results in `progress`, and returns its phase. Each phase
+    /// relies on the outcomes that those before it have settled.
     pub(crate) fn evaluate(
         &mut self,
         frame: &[u8],

@@ -18,12 +18,13 @@ use crate::produce::evaluator::{Evaluator, records_of};
 use crate::produce::state::{Acks, Evaluated, Outcome, Phase, Progress, Resolution};
 use crate::topics::Resolved;
 
-/// The maximum number of unknown topics that are looked up for one request. The rest are treated as not found.
+/// The maximum number of unknown topics that are looked up for one request. The rest are treated as
+/// not found.
 const MAX_LOOKUPS: usize = 1000;
 
 impl Evaluator {
-    /// Determines the outcome of every partition of a complete frame. Returns the phase that must come first if an outcome
-    /// depends on an unknown topic or on a long decode.
+    /// Determines the outcome of every partition of a complete frame. Returns the phase that must
+    /// come first if an outcome depends on an unknown topic or on a long decode.
     #[inline]
     pub(super) fn measure(
         &mut self,
@@ -99,7 +100,8 @@ impl Evaluator {
         {
             return Ok(Some(Phase::ResolvingIds(Vec::from_iter(ids))));
         }
-        // Look each topic up once, so that a limit set at its creation applies from the first batch.
+        // Look each topic up once, so that a limit set at its creation applies from the first
+        // batch.
         if let Some(names) = unknown_names {
             return Ok(Some(Phase::ResolvingNames(Vec::from_iter(names))));
         }
@@ -108,16 +110,17 @@ impl Evaluator {
         }
         let mut outcomes = self.evaluated.iter().map(|evaluated| &evaluated.outcome);
         if outcomes.any(Outcome::invalidates_request) {
-            // The broker's error will be the response, but a batch that a rule forbids must not reach it anyway.
+            // The broker's error will be the response, but a batch that a rule forbids must not
+            // reach it anyway.
             let learned = self.over_learned();
             return Ok(self.evaluate_by_rules(frame, &learned, progress));
         }
         Ok(None)
     }
 
-    /// Handles a request with more than 10,000 tagged fields, on which Kafka 4.4 closes the connection and other
-    /// versions do not. The broker applies its own limits to such a request; if a rule forbids a batch, sizegate closes
-    /// the connection.
+    /// Handles a request with more than 10,000 tagged fields, on which Kafka 4.4 closes the
+    /// connection and other versions do not. The broker applies its own limits to such a request;
+    /// if a rule forbids a batch, sizegate closes the connection.
     fn check_tagged_fields(&self) -> Result<(), Malformed> {
         if !self.layout.has_many_tags {
             return Ok(());
@@ -162,7 +165,8 @@ impl Evaluator {
             Resolved::Topic(handle) => {
                 batches.evaluate(&Batch::new(frame, handle, partition_entry, records))
             }
-            // This error is retriable, and the broker returns the same for an id that it does not know.
+            // This error is retriable, and the broker returns the same for an id that it does not
+            // know.
             Resolved::UnknownId(_)
                 if progress.resolution != Resolution::Cached && policy.is_governed() =>
             {
@@ -175,8 +179,9 @@ impl Evaluator {
         }
     }
 
-    /// Returns the outcome for a partition whose records are null. Such a partition is never forwarded: a broker that
-    /// leads another partition of the request stores that one, and then neither answers nor closes the connection.
+    /// Returns the outcome for a partition whose records are null. Such a partition is never
+    /// forwarded: a broker that leads another partition of the request stores that one, and then
+    /// neither answers nor closes the connection.
     fn null_records(&self, resolved: &Resolved, progress: &Progress) -> Outcome {
         match resolved {
             // Kafka 4 closes the connection on these versions.

@@ -20,7 +20,8 @@ use crate::topics::{Learned, TopicHandle};
 
 /// The room for a request's header, client id and topic name.
 const MAX_FRAMING_BYTES: u64 = 1024;
-/// The age, in refresh intervals, up to which a cached limit counts as recent. It allows for one failed refresh.
+/// The age, in refresh intervals, up to which a cached limit counts as recent. It allows for one
+/// failed refresh.
 const RECENT_REFRESH_INTERVALS: u32 = 2;
 
 /// Returns the reason why none of a batch's records can be diverted, as far as its header shows.
@@ -66,7 +67,8 @@ impl Evaluator {
             let topic = &measured.topic;
             let partition_entry = evaluated.partition_entry;
             let kind = RewriteKind::of(&topic.policy, violation).or_else(|| {
-                // Observe mode only estimates an offload. It plans one if the topic's retention may prevent the offload.
+                // Observe mode only estimates an offload. It plans one if the topic's retention may
+                // prevent the offload.
                 let is_in_doubt = topic.policy.would_offload(violation) && self.may_outlive(topic);
                 is_in_doubt.then_some(RewriteKind::Offload)
             })?;
@@ -122,7 +124,8 @@ impl Evaluator {
         batches
     }
 
-    /// Returns whether the cached settings show that a topic or one of its members keeps tickets longer than their objects.
+    /// Returns whether the cached settings show that a topic or one of its members keeps tickets
+    /// longer than their objects.
     fn may_outlive(&self, topic: &TopicHandle) -> bool {
         let policy = self.shared.policy.load();
         let cluster = &self.shared.cluster;
@@ -135,8 +138,8 @@ impl Evaluator {
         )
     }
 
-    /// Returns a topic's cached limit if the broker probably still applies it. An older one may have been raised, and would
-    /// divert valid records.
+    /// Returns a topic's cached limit if the broker probably still applies it. An older one may
+    /// have been raised, and would divert valid records.
     fn recent_limit(&self, topic: &TopicHandle) -> Option<LearnedBatchLimit> {
         let age = topic.known.as_ref()?.limits_age()?;
         let max_age = (self.shared.refresh_interval).saturating_mul(RECENT_REFRESH_INTERVALS);
@@ -155,7 +158,8 @@ pub(crate) enum Limits {
     Reported,
 }
 
-/// Evaluates `records` as if the client had sent them in place of `batch`. Decodes on the calling thread.
+/// Evaluates `records` as if the client had sent them in place of `batch`. Decodes on the calling
+/// thread.
 pub(crate) fn judge(
     batch: &ToRewrite,
     records: &[u8],

@@ -54,7 +54,8 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// The reason why an evaluation ends at a step. A step returns `Continue` if the batch passes it, so a `?` can only stop a batch.
+/// The reason why an evaluation ends at a step. A step returns `Continue` if the batch passes it,
+/// so a `?` can only stop a batch.
 pub(super) enum Stop {
     Over(Violation),
     /// The broker will refuse the batch for another reason, or it must be decoded first.

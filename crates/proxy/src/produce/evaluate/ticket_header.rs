@@ -1,5 +1,6 @@
-//! Finds produced batches that may contain the ticket header. In a topic whose tickets are redeemed, a record with that
-//! header must be a valid ticket; otherwise a producer could block the partition's consumers.
+//! Finds produced batches that may contain the ticket header. In a topic whose tickets are
+//! redeemed, a record with that header must be a valid ticket; otherwise a producer could block the
+//! partition's consumers.
 
 use std::sync::Arc;
 
@@ -71,7 +72,8 @@ pub(super) fn apply_verifications(
                 Some((topic, _)),
             ) => Outcome::OffloadError(Arc::clone(topic), OffloadError::Forged(*record, *reason)),
             (Ok(_), _) => continue,
-            // A batch that is over a limit is refused with the more useful message about that limit.
+            // A batch that is over a limit is refused with the more useful message about that
+            // limit.
             (Err(VerifyError::TooLarge), _) if is_final_refusal(&evaluated.outcome) => continue,
             (Err(VerifyError::TooLarge), _) => TOO_LARGE_TO_VERIFY,
             (Err(VerifyError::Unavailable), _) => Outcome::Error(
@@ -82,7 +84,8 @@ pub(super) fn apply_verifications(
     }
 }
 
-/// Returns whether a search within the budget rules out the header. A decode that would exceed the budget is not started.
+/// Returns whether a search within the budget rules out the header. A decode that would exceed the
+/// budget is not started.
 fn is_clean(records: &[u8], budget_bytes: &mut u64) -> bool {
     with_scratch(|scratch| {
         whole_batches(records).all(|batch| {

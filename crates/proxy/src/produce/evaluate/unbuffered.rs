@@ -1,7 +1,7 @@
 //! Evaluates a batch that is too large to buffer, by its header alone.
 //!
-//! Invariant: the batch is refused for memory only if its contents must be read, for a limit, a codec rule, diverting,
-//! offloading or tickets.
+//! Invariant: the batch is refused for memory only if its contents must be read, for a limit, a
+//! codec rule, diverting, offloading or tickets.
 
 use sizegate_policy::{Limit, MEMORY_LIMIT, Size, Violation};
 use sizegate_protocol::batch::BatchHeader;
@@ -17,7 +17,8 @@ use crate::topics::Learned;
 /// Attributes with an unassigned codec, with which a header proves nothing about the contents.
 const UNKNOWN_CODEC: i16 = 7;
 
-/// Returns the outcome for a batch of which only the start is present. With `by_rules_only`, the topic's own limit is ignored.
+/// Returns the outcome for a batch of which only the start is present. With `by_rules_only`, the
+/// topic's own limit is ignored.
 #[cold]
 pub(super) fn evaluate_unbuffered(
     sizes: &Unbuffered,

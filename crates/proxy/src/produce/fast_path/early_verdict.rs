@@ -1,13 +1,16 @@
-//! Reaches an early verdict on an incomplete Produce request. If the batch headers prove that everything passes, the
-//! rest of the request is forwarded as it arrives, which saves memory and lets the broker start earlier.
+//! Reaches an early verdict on an incomplete Produce request. If the batch headers prove that
+//! everything passes, the rest of the request is forwarded as it arrives, which saves memory and
+//! lets the broker start earlier.
 //!
-//! A response must name exactly the requested partitions, so nothing is forwarded before the last batch's header has
-//! arrived. The request must also have the usual shape: one magic-2 batch per partition that fills its field exactly,
-//! no repeated topic or partition, and only empty tags after the last batch.
+//! A response must name exactly the requested partitions, so nothing is forwarded before the last
+//! batch's header has arrived. The request must also have the usual shape: one magic-2 batch per
+//! partition that fills its field exactly, no repeated topic or partition, and only empty tags
+//! after the last batch.
 //!
-//! Invariant: a request that passes here would also pass complete, by the same comparisons. A request that needs more
-//! than its headers (a lookup, a decode, a sample or an offload) or exceeds a limit, even an observed one, is buffered
-//! and goes through [`Evaluator::evaluate`], unless there is no memory for it and [`Evaluator::accept_unmeasured`] applies.
+//! Invariant: a request that passes here would also pass complete, by the same comparisons. A
+//! request that needs more than its headers (a lookup, a decode, a sample or an offload) or exceeds
+//! a limit, even an observed one, is buffered and goes through [`Evaluator::evaluate`], unless
+//! there is no memory for it and [`Evaluator::accept_unmeasured`] applies.
 
 use std::sync::Arc;
 
@@ -43,7 +46,8 @@ pub(crate) enum HeaderVerdict {
     Accept(Box<AcceptedRequest>),
 }
 
-/// A request that has passed early. It is counted when its last byte arrives, so a truncated request is never counted.
+/// A request that has passed early. It is counted when its last byte arrives, so a truncated
+/// request is never counted.
 #[derive(Debug)]
 pub(crate) struct AcceptedRequest {
     /// Whether the broker sends a response.
@@ -107,8 +111,9 @@ impl Evaluator {
         }))
     }
 
-    /// Accepts a request that has no memory without measuring it, if the policy has nothing to enforce. The broker's request
-    /// limit, the order of a producer's batches and the verification of tickets do not depend on the policy.
+    /// Accepts a request that has no memory without measuring it, if the policy has nothing to
+    /// enforce. The broker's request limit, the order of a producer's batches and the verification
+    /// of tickets do not depend on the policy.
     #[cold]
     pub(crate) fn accept_unmeasured(
         &self,
@@ -175,8 +180,8 @@ impl Evaluator {
         handle.allows_fast_path().then_some(handle)
     }
 
-    /// Measures a partition's records if they are one batch that is certain to pass. Only the batch header has to be
-    /// present.
+    /// Measures a partition's records if they are one batch that is certain to pass. Only the batch
+    /// header has to be present.
     #[inline]
     pub(super) fn accept_batch(
         &self,
@@ -210,7 +215,8 @@ impl Evaluator {
         Some(measured)
     }
 
-    /// Counts a request whose last byte has arrived, as [`Evaluator::commit`] does for a buffered one.
+    /// Counts a request whose last byte has arrived, as [`Evaluator::commit`] does for a buffered
+    /// one.
     pub(crate) fn commit_streamed(
         &mut self,
         passing: AcceptedRequest,

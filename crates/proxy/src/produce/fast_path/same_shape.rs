@@ -1,9 +1,10 @@
-//! Commits consecutive single-partition requests that have the same shape as the previous one. The rules, topic and
-//! limits are resolved once for all requests of one read.
+//! Commits consecutive single-partition requests that have the same shape as the previous one. The
+//! rules, topic and limits are resolved once for all requests of one read.
 //!
-//! Invariant: only a layout is cached, never a verdict, so a reload or a changed limit has nothing to invalidate. Each
-//! batch is evaluated by its header, as for an early verdict. The first that is not certain to pass, or that must be
-//! measured in the background, is left to [`Evaluator::evaluate`].
+//! Invariant: only a layout is cached, never a verdict, so a reload or a changed limit has nothing
+//! to invalidate. Each batch is evaluated by its header, as for an early verdict. The first that is
+//! not certain to pass, or that must be measured in the background, is left to
+//! [`Evaluator::evaluate`].
 
 use sizegate_policy::RequestArrival;
 use sizegate_protocol::count::Count as _;
@@ -16,8 +17,8 @@ use crate::produce::response::SentBatches;
 use crate::produce::sampling::needs_background;
 
 impl Evaluator {
-    /// Commits the leading frames that have the cached shape and pass unchanged, and calls `expect` for each that gets
-    /// a response. Returns their number and total size.
+    /// Commits the leading frames that have the cached shape and pass unchanged, and calls `expect`
+    /// for each that gets a response. Returns their number and total size.
     pub(crate) fn commit_same_shape(
         &mut self,
         input: &[u8],

@@ -14,8 +14,9 @@ use crate::produce::commit::{Forward, Verdict};
 use crate::produce::permissions::confirm_stored;
 use crate::produce::response::{Explainer, ForwardedProduce, Reply, StoredTally, is_refusal};
 
-/// The maximum number of partitions of unknown topics that are remembered per request to explain the broker's errors. A
-/// client that invents thousands of topic names receives the broker's response unchanged.
+/// The maximum number of partitions of unknown topics that are remembered per request to explain
+/// the broker's errors. A client that invents thousands of topic names receives the broker's
+/// response unchanged.
 const MAX_UNKNOWN_SENT: usize = 256;
 
 impl ProduceHandler {
@@ -53,7 +54,8 @@ impl ProduceHandler {
                 {
                     request.into_iter().for_each(|piece| out.send(piece));
                 }
-                // A refusal keeps the connection, because a close would lose the requests behind it and tell the client nothing.
+                // A refusal keeps the connection, because a close would lose the requests behind it
+                // and tell the client nothing.
                 if has_unreported_error {
                     return Flow::Stop(Close::RefusedWithoutResponse);
                 }
@@ -67,8 +69,8 @@ impl ProduceHandler {
         Flow::Continue
     }
 
-    /// Explains the broker's own refusals, and continues the request's [`Reply`]. Returns `None` if the client gets one response
-    /// for this and later ones.
+    /// Explains the broker's own refusals, and continues the request's [`Reply`]. Returns `None` if
+    /// the client gets one response for this and later ones.
     pub(crate) fn on_response(
         &mut self,
         frame: Bytes,
@@ -139,13 +141,15 @@ impl ProduceHandler {
         None
     }
 
-    /// Completes the request that was read at `since`, after its response was rewritten or generated.
+    /// Completes the request that was read at `since`, after its response was rewritten or
+    /// generated.
     pub(crate) fn end_response(&mut self, since: Instant, ctx: &Context) {
         let throttle_ms = std::mem::take(&mut self.throttle_ms);
         self.on_acknowledged(since, throttle_ms, ctx);
     }
 
-    /// Reports a record that lingered in the producer. The response time is needed to be certain of that.
+    /// Reports a record that lingered in the producer. The response time is needed to be certain of
+    /// that.
     pub(crate) fn on_acknowledged(&mut self, since: Instant, throttle_ms: i32, ctx: &Context) {
         let throttled = Duration::from_millis(throttle_ms.max(0).unsigned_abs().into());
         if throttle_ms > 0 {

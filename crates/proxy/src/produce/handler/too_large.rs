@@ -24,8 +24,9 @@ impl UnbufferedProduce {
 }
 
 impl ProduceHandler {
-    /// Evaluates a request whose frame holds only the header of a batch of `records_bytes`. No request may be queued.
-    /// The verdict is a [`Flow::Pass`](crate::pipeline::Flow::Pass), either now or from the queue.
+    /// Evaluates a request whose frame holds only the header of a batch of `records_bytes`. No
+    /// request may be queued. The verdict is a [`Flow::Pass`](crate::pipeline::Flow::Pass), either
+    /// now or from the queue.
     pub(crate) fn on_header(
         &mut self,
         request: Request,
@@ -87,7 +88,8 @@ impl ProduceHandler {
         self.evaluator.acks().client_waits()
     }
 
-    /// Returns whether the connection must end after the current request, because a part with `acks=0` has failed.
+    /// Returns whether the connection must end after the current request, because a part with
+    /// `acks=0` has failed.
     pub(crate) const fn has_failed_part(&self) -> bool {
         self.has_failed_part
     }

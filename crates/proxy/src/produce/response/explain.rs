@@ -30,7 +30,8 @@ pub(crate) struct Explainer<'a> {
 }
 
 impl Explainer<'_> {
-    /// Records the error of each batch. Adds the measured sizes, the most likely limit and a remedy to each refusal for size.
+    /// Records the error of each batch. Adds the measured sizes, the most likely limit and a remedy
+    /// to each refusal for size.
     pub(crate) fn explain_broker_refusals(
         &self,
         response: &mut ProduceResponse,
@@ -61,7 +62,8 @@ impl Explainer<'_> {
                 }
                 let metrics = sent.topic.refusal_metrics(self.shared);
                 metrics.broker_refusal(result.error_code);
-                // The cached limit may be out of date, so read it again before the next batch, once per topic.
+                // The cached limit may be out of date, so read it again before the next batch, once
+                // per topic.
                 if result.error_code != INVALID_RECORD && outdated.insert(&sent.topic.name) {
                     let cluster = &self.shared.cluster;
                     cluster.read_limits_soon(&sent.topic.name, self.node_id);
@@ -89,7 +91,8 @@ impl Explainer<'_> {
         Ok(())
     }
 
-    /// Stores the broker's refusal of a forwarded batch for the API. `message` is the error text that the client got.
+    /// Stores the broker's refusal of a forwarded batch for the API. `message` is the error text
+    /// that the client got.
     fn report_broker_refusal(&self, sent: &SentBatch, error_code: i16, message: Option<&String>) {
         let shared = self.shared;
         let client = self.client;
@@ -130,7 +133,8 @@ impl Explainer<'_> {
         }
     }
 
-    /// Returns the explanation, or `None` if the error may not be about size: INVALID_RECORD (87) has many causes.
+    /// Returns the explanation, or `None` if the error may not be about size: INVALID_RECORD (87)
+    /// has many causes.
     fn explanation(&self, error_code: i16, sent: &SentBatch) -> Option<String> {
         let Cause {
             cause,
@@ -235,8 +239,8 @@ impl Cause {
     }
 }
 
-/// Returns the most likely cause of a broker's refusal, or `None` if it may not be a limit. `no_limit`
-/// explains why no limit is known.
+/// Returns the most likely cause of a broker's refusal, or `None` if it may not be a limit.
+/// `no_limit` explains why no limit is known.
 fn cause(
     error_code: i16,
     sent: &SentBatch,
@@ -265,7 +269,8 @@ fn cause(
         Some(CompressionType::Stored(codec)) => Some(codec),
         Some(CompressionType::Producer) | None => None,
     };
-    // If the batch exceeded the limit as it was sent, that is a better explanation than recompression.
+    // If the batch exceeded the limit as it was sent, that is a better explanation than
+    // recompression.
     let was_over = limit.is_some_and(|limit| sent.wire_bytes > limit.value);
     if let Some(codec) = stored.filter(|codec| sent.codec != Some(*codec) && !was_over) {
         let limit_bytes = limit.map(|limit| limit.value);
@@ -306,7 +311,8 @@ fn cause(
     ))
 }
 
-/// Returns the advice to make room for the producer's batches, if smaller ones would end the offloading of its topic.
+/// Returns the advice to make room for the producer's batches, if smaller ones would end the
+/// offloading of its topic.
 fn room(sent: &SentBatch, library: Option<Library>) -> Option<String> {
     if sent.topic.policy.offload.is_none() || sent.records <= 1 {
         return None;
@@ -314,8 +320,8 @@ fn room(sent: &SentBatch, library: Option<Library>) -> Option<String> {
     room_for_offloading(library, sent.wire_bytes)
 }
 
-/// Returns advice to send less, followed by `alternative`. For a batch of several records, it is unknown whether a
-/// single one is at fault.
+/// Returns advice to send less, followed by `alternative`. For a batch of several records, it is
+/// unknown whether a single one is at fault.
 fn less(sent: &SentBatch, library: Option<Library>, or: Option<&str>) -> String {
     let less = match sent.records {
         ..=1 => "Send smaller records".to_owned(),
@@ -331,8 +337,8 @@ fn less(sent: &SentBatch, library: Option<Library>, or: Option<&str>) -> String 
     }
 }
 
-/// Attributes INVALID_RECORD (87) to `max.decompressed.message.bytes` if the batch could hold a record that large. The
-/// broker checks the body of each record of a compressed batch.
+/// Attributes INVALID_RECORD (87) to `max.decompressed.message.bytes` if the batch could hold a
+/// record that large. The broker checks the body of each record of a compressed batch.
 fn too_large_decompressed(sent: &SentBatch, limit: u64) -> Option<String> {
     /// The default of `max.decompressed.message.bytes`, which no record can exceed.
     const DEFAULT: u64 = 2_147_483_639;

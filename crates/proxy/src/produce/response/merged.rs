@@ -1,4 +1,5 @@
-//! Merges the broker's responses and sizegate's own results into the one response to a client's request.
+//! Merges the broker's responses and sizegate's own results into the one response to a client's
+//! request.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -30,7 +31,8 @@ impl RefusedPartition {
     }
 }
 
-/// The results so far. A partition has its first error, or else its first result, which has the lowest offset.
+/// The results so far. A partition has its first error, or else its first result, which has the
+/// lowest offset.
 #[derive(Debug)]
 pub(crate) struct MergedResponse {
     pub response: ProduceResponse,

@@ -1,7 +1,9 @@
-//! Follows a request that was not forwarded as the client sent it, until every partition has its result.
+//! Follows a request that was not forwarded as the client sent it, until every partition has its
+//! result.
 //!
-//! A batch that was divided continues in requests of its own. Each is sent after the response to the previous one, and none
-//! after an error, so the stored records are always the first ones of the batch, in order.
+//! A batch that was divided continues in requests of its own. Each is sent after the response to
+//! the previous one, and none after an error, so the stored records are always the first ones of
+//! the batch, in order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -55,7 +57,8 @@ impl Reply {
         })
     }
 
-    /// Adds the response to the request in flight, with record indexes and offsets that refer to the client's batches.
+    /// Adds the response to the request in flight, with record indexes and offsets that refer to
+    /// the client's batches.
     pub(crate) fn on_response(&mut self, mut response: ProduceResponse) {
         for batch in &self.rewritten {
             let topics = response
@@ -72,8 +75,8 @@ impl Reply {
             if result.error_code != 0 {
                 continue;
             }
-            // The client adds each record's index to the first part's offset. Another producer's batch can land between two
-            // parts.
+            // The client adds each record's index to the first part's offset. Another producer's
+            // batch can land between two parts.
             let offset = result.base_offset;
             let first = self
                 .merged
@@ -108,7 +111,8 @@ impl Reply {
         Some((request, SentBatches::of(measured.sent(batch.partition))))
     }
 
-    /// Returns the client's response. If a partition was repeated, the broker's error comes before sizegate's.
+    /// Returns the client's response. If a partition was repeated, the broker's error comes before
+    /// sizegate's.
     pub(crate) fn finish(mut self) -> ProduceResponse {
         self.merged.add_refused(self.refused);
         self.merged.response

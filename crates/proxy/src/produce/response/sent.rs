@@ -1,12 +1,15 @@
-//! Tracks forwarded batches until the broker has answered, to explain its refusals and to count what it stored.
+//! Tracks forwarded batches until the broker has answered, to explain its refusals and to count
+//! what it stored.
 //!
 //! All workers share the counters, so batches are summed by topic and codec first. Invariants:
 //!
-//! * A batch that the broker refused for its size is not counted, because it says nothing about a suitable limit.
-//! * A size that a batch only declares counts only after the broker has acknowledged the batch, and so has verified it.
+//! * A batch that the broker refused for its size is not counted, because it says nothing about a
+//!   suitable limit.
+//! * A size that a batch only declares counts only after the broker has acknowledged the batch, and
+//!   so has verified it.
 //!
-//! A record's declared length never enters a histogram. The total that snappy or zstd data declares is exact once it is
-//! acknowledged.
+//! A record's declared length never enters a histogram. The total that snappy or zstd data declares
+//! is exact once it is acknowledged.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -38,7 +41,8 @@ pub(crate) struct SentBatch {
     pub is_old_format: bool,
     /// The declared number of records.
     pub records: i32,
-    /// The uncompressed size including the 61-byte header, if it is known. It may be a declared size.
+    /// The uncompressed size including the 61-byte header, if it is known. It may be a declared
+    /// size.
     pub uncompressed: Option<Size>,
     /// The number of objects that were created for the batch's tickets.
     pub objects: u64,
@@ -46,15 +50,17 @@ pub(crate) struct SentBatch {
     sample: Option<Box<Sample>>,
     /// The uncompressed size for the histogram, if it was sampled.
     uncompressed_bytes: Option<u64>,
-    /// The size of its largest record. If decoding stopped early, this is a lower bound that includes a declared length.
+    /// The size of its largest record. If decoding stopped early, this is a lower bound that
+    /// includes a declared length.
     largest_record: Option<Size>,
     /// The broker's error for the partition, or 0 if it has reported none.
     error_code: Cell<i16>,
 }
 
 impl SentBatch {
-    /// Returns the approximate memory in use. Existing topics are shared and bounded by the cluster, so they are not
-    /// counted. The handle of an invented topic may be kept alive by this batch alone.
+    /// Returns the approximate memory in use. Existing topics are shared and bounded by the
+    /// cluster, so they are not counted. The handle of an invented topic may be kept alive by this
+    /// batch alone.
     fn memory_bytes(&self) -> usize {
         let is_known = self.topic.known.is_some();
         let topic = (!is_known).then(|| self.topic.memory_bytes());
@@ -67,7 +73,8 @@ impl SentBatch {
     }
 }
 
-/// Returns whether a broker's error is about the batch itself, in which case it is counted and explained.
+/// Returns whether a broker's error is about the batch itself, in which case it is counted and
+/// explained.
 #[inline]
 pub(crate) const fn is_refusal(error_code: i16) -> bool {
     matches!(
@@ -116,7 +123,8 @@ impl Measured {
     }
 }
 
-/// The forwarded batches of one request. Dropping this counts those that [`StoredTally::take`] has not, as unacknowledged.
+/// The forwarded batches of one request. Dropping this counts those that [`StoredTally::take`] has
+/// not, as unacknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct SentBatches(SmallVec<SentBatch, 1>);
 
@@ -146,7 +154,8 @@ impl SentBatches {
         self.0.iter().map(SentBatch::memory_bytes).sum()
     }
 
-    /// Keeps at most `max` batches of topics that the control plane does not know. The others are counted immediately.
+    /// Keeps at most `max` batches of topics that the control plane does not know. The others are
+    /// counted immediately.
     pub(crate) fn forget_unknown(&mut self, max: usize) {
         let is_unknown = |sent: &SentBatch| sent.topic.known.is_none();
         if !self.0.iter().any(is_unknown) {
@@ -180,7 +189,8 @@ pub(crate) struct StoredTally {
 }
 
 impl StoredTally {
-    /// Counts the batches of a request that the broker has answered, and empties its list. Any errors must have been set.
+    /// Counts the batches of a request that the broker has answered, and empties its list. Any
+    /// errors must have been set.
     pub(crate) fn take(&mut self, sent: &mut SentBatches) {
         self.add_all(sent, true);
         sent.0.clear();
@@ -219,7 +229,8 @@ impl StoredTally {
             Some(Size::Exact(bytes)) => Some(bytes),
             Some(Size::AtLeast(_)) | None => None,
         };
-        // Snappy and zstd data can declare their own size, which is exact only if someone has decoded all of it.
+        // Snappy and zstd data can declare their own size, which is exact only if someone has
+        // decoded all of it.
         let is_verified = is_acknowledged || codec == Codec::None || largest.is_some();
         if let Some(bytes) = sent.uncompressed_bytes
             && is_verified

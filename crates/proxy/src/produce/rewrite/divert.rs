@@ -1,6 +1,8 @@
-//! The `divert` action: plans copies of a batch's oversized records and parts with the others, and writes the copies.
+//! The `divert` action: plans copies of a batch's oversized records and parts with the others, and
+//! writes the copies.
 //!
-//! After a failed write the batch is refused, so a retry by the client can at worst duplicate a copy.
+//! After a failed write the batch is refused, so a retry by the client can at worst duplicate a
+//! copy.
 
 mod destination;
 mod divide;
@@ -41,7 +43,8 @@ pub(crate) struct Copies {
 pub(super) struct Diverter {
     /// The transient errors by side topic. A request waits for a failing side topic only once.
     failures: BTreeMap<Option<Arc<str>>, DivertError>,
-    /// The room for parts in the backlog. They are usually about as large as the batches that they replace.
+    /// The room for parts in the backlog. They are usually about as large as the batches that they
+    /// replace.
     unreserved_bytes: usize,
     /// The size of the parts beyond that. Records can compress much worse apart than together.
     grown_bytes: u64,
@@ -124,8 +127,9 @@ async fn reserve_and_split(
         let added_bytes = copies.saturating_mul(MAX_TRAILER_BYTES).min(max_bytes);
         to_usize(opened_bytes.saturating_mul(2).saturating_add(added_bytes))
     };
-    // The estimate assumes that every record is diverted and that none compresses. Its part above the workspace counts as
-    // backlog, because refusing such a batch would lose records that almost always fit.
+    // The estimate assumes that every record is diverted and that none compresses. Its part above
+    // the workspace counts as backlog, because refusing such a batch would lose records that almost
+    // always fit.
     let needed_bytes = bytes_for(facts.records.unsigned_abs().into());
     let reserved_bytes = needed_bytes
         .min(budget.max_rewriting_bytes())

@@ -1,8 +1,9 @@
-//! The `offload` action: plans which values of a batch to replace with tickets, and uploads them. It also verifies the tickets
-//! that clients produce.
+//! The `offload` action: plans which values of a batch to replace with tickets, and uploads them.
+//! It also verifies the tickets that clients produce.
 //!
-//! Invariants: the store has acknowledged an object before its ticket is put into a request. A task that computes or
-//! uploads owns both the bytes and their memory reservation, so both are freed together even if the connection closes.
+//! Invariants: the store has acknowledged an object before its ticket is put into a request. A task
+//! that computes or uploads owns both the bytes and their memory reservation, so both are freed
+//! together even if the connection closes.
 
 mod failure;
 mod plan;

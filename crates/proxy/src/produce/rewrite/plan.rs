@@ -23,10 +23,12 @@ use crate::produce::state::{
 };
 use crate::shared::Shared;
 
-/// The largest compression ratio at which an inexact bound is reserved. A looser bound would waste the pool.
+/// The largest compression ratio at which an inexact bound is reserved. A looser bound would waste
+/// the pool.
 const MAX_BOUND_RATIO: u64 = 16;
 
-/// The parts that replace a batch, and the writes that must be acknowledged before they are forwarded.
+/// The parts that replace a batch, and the writes that must be acknowledged before they are
+/// forwarded.
 pub(crate) struct Plan {
     pub rewrite: Rewrite,
     pub effect: Effect,
@@ -48,8 +50,8 @@ pub(crate) enum Obstacle {
     TooLargeToOffload,
     /// This topic or family member would keep a ticket for longer than its object.
     Outlives(Outliving),
-    /// The batch is for a family member that keeps records longer than the objects, and the broker accepts it unchanged. It is
-    /// exempt from the limits that offloading would have satisfied.
+    /// The batch is for a family member that keeps records longer than the objects, and the broker
+    /// accepts it unchanged. It is exempt from the limits that offloading would have satisfied.
     StoredUnchanged,
     /// The settings of this topic or family member have not been read yet.
     Unread(Arc<str>),
@@ -91,7 +93,8 @@ impl Job {
         )
     }
 
-    /// Returns the memory that [`Job::open`] takes, or a close upper bound. It is 0 if the batch cannot be opened.
+    /// Returns the memory that [`Job::open`] takes, or a close upper bound. It is 0 if the batch
+    /// cannot be opened.
     pub(crate) async fn opened_bytes(
         self,
         cpu: &CpuShare,
@@ -138,8 +141,8 @@ impl Job {
         )
     }
 
-    /// Refuses the client's batch at the limit that its `part` violates, with the client's own sizes. If the violation names a
-    /// record, the part must have the client's indexes.
+    /// Refuses the client's batch at the limit that its `part` violates, with the client's own
+    /// sizes. If the violation names a record, the part must have the client's indexes.
     pub(crate) fn refuse(
         &self,
         open: &OpenBatch,
@@ -186,8 +189,8 @@ impl Job {
     }
 }
 
-/// Returns the largest output of sizegate's compressor for which the broker's compressor is assumed to stay within
-/// `limit_bytes`. The margin for the difference between the two is 3%.
+/// Returns the largest output of sizegate's compressor for which the broker's compressor is assumed
+/// to stay within `limit_bytes`. The margin for the difference between the two is 3%.
 pub(super) const fn converted_limit_bytes(limit_bytes: u64) -> u64 {
     limit_bytes.saturating_sub(limit_bytes / 32)
 }
@@ -204,7 +207,8 @@ fn opened_bytes(batch: &[u8], max_bytes: u64, decoders: &mut Decoders) -> u64 {
         .unwrap_or(0)
 }
 
-/// Returns a compressed batch's decompressed size or a close upper bound, if its headers give one. This saves a decode.
+/// Returns a compressed batch's decompressed size or a close upper bound, if its headers give one.
+/// This saves a decode.
 fn close_bound(batch: &[u8], max_bytes: u64) -> Option<u64> {
     let codec = BatchHeader::read(batch).ok()?.codec()?;
     let payload = batch.get(BATCH_HEADER_BYTES..)?;

@@ -1,7 +1,7 @@
 //! Reads the topic settings on which a request's rewrites depend, once for all of its batches.
 //!
-//! Invariant: a request waits long for a slow broker only if the cached settings are missing, would prevent a batch's
-//! rewrite, or must be recent (see `needs_recent_settings`).
+//! Invariant: a request waits long for a slow broker only if the cached settings are missing, would
+//! prevent a batch's rewrite, or must be recent (see `needs_recent_settings`).
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -28,7 +28,8 @@ const MAX_RECHECK_WAIT: Duration = Duration::from_millis(250);
 /// The settings that one request has read.
 pub(super) struct Settings {
     cluster: Cluster,
-    /// The policy with the latest families. Each batch still uses the rule with which it was evaluated.
+    /// The policy with the latest families. Each batch still uses the rule with which it was
+    /// evaluated.
     policy: Arc<Policy>,
     began: Instant,
     /// The topics about which a broker has answered.
@@ -72,7 +73,8 @@ impl Settings {
         }
     }
 
-    /// Looks up a topic on behalf of these batches. Returns `None` if no broker has answered in time.
+    /// Looks up a topic on behalf of these batches. Returns `None` if no broker has answered in
+    /// time.
     async fn look_up(
         &self,
         name: &str,
@@ -133,13 +135,15 @@ impl Settings {
         )
     }
 
-    /// Returns a topic on which a batch's placement depends, and whose settings sizegate may not read.
+    /// Returns a topic on which a batch's placement depends, and whose settings sizegate may not
+    /// read.
     pub(super) fn denied(&self, batch: &ToRewrite) -> Option<Arc<str>> {
         let mut names = self.needed_by(batch).into_iter();
         names.find(|name| matches!(self.of(batch, name), SettingsLookup::Denied(_)))
     }
 
-    /// Returns whether a batch must be sent again, because the settings of this topic have not been read yet.
+    /// Returns whether a batch must be sent again, because the settings of this topic have not been
+    /// read yet.
     pub(super) fn postpones(&self, batch: &ToRewrite, name: &str) -> bool {
         self.of(batch, name) == SettingsLookup::Unread
             && self
@@ -154,7 +158,8 @@ impl Settings {
         found.or_else(cached).unwrap_or(Lookup::Unreachable)
     }
 
-    /// Returns a topic's limits at the batch's broker, if they were recent when the request began to read them.
+    /// Returns a topic's limits at the batch's broker, if they were recent when the request began
+    /// to read them.
     pub(super) fn recent_limits(
         &self,
         batch: &ToRewrite,
@@ -166,8 +171,9 @@ impl Settings {
     }
 }
 
-/// Returns whether a topic's settings must be recent, because stale ones could cause a permanent refusal. That applies to the
-/// side topic of a diverted batch, and to the batch's own topic if its rule has a placeholder.
+/// Returns whether a topic's settings must be recent, because stale ones could cause a permanent
+/// refusal. That applies to the side topic of a diverted batch, and to the batch's own topic if its
+/// rule has a placeholder.
 fn needs_recent_settings(batch: &ToRewrite, name: &str) -> bool {
     batch.kind == RewriteKind::Divert
         && (name != &*batch.topic.name || batch.topic.policy.placeholder.is_some())
@@ -177,7 +183,8 @@ fn needs_recent_settings(batch: &ToRewrite, name: &str) -> bool {
 async fn refresh(cluster: &Cluster, name: &str, node_id: Option<i32>) -> Option<Lookup> {
     let began = clock::now();
     let found = cluster.recheck_topic(TopicName::Name(name), node_id, MAX_SETTINGS_AGE);
-    // Queries that are made together are sent together, so that a request waits for a slow broker only once.
+    // Queries that are made together are sent together, so that a request waits for a slow broker
+    // only once.
     let cached = cluster.topic(name);
     let early = OptionFuture::from(
         cached

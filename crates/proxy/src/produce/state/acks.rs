@@ -13,12 +13,14 @@ pub(crate) enum Acks {
     Invalid,
     /// `acks=0`.
     None,
-    /// A part of a request with `acks=0`. It is sent with `acks=1`, because a broker would close the connection after an error.
+    /// A part of a request with `acks=0`. It is sent with `acks=1`, because a broker would close
+    /// the connection after an error.
     NoneInParts,
 }
 
 impl Acks {
-    /// Returns the acknowledgement of a request. `split` is that of the parts which are being read, if there are any.
+    /// Returns the acknowledgement of a request. `split` is that of the parts which are being read,
+    /// if there are any.
     #[inline]
     #[expect(clippy::disallowed_fields, reason = "this is the one reader")]
     pub(crate) const fn of(layout: &ProduceLayout, split: Option<Self>) -> Self {

@@ -1,7 +1,8 @@
-//! Counts the errors that a connection has received for the partitions from which it diverts records.
+//! Counts the errors that a connection has received for the partitions from which it diverts
+//! records.
 //!
-//! A retry follows an error or a new connection. Two copies with the same [`AttemptId`] are therefore different records, even if
-//! they are equal.
+//! A retry follows an error or a new connection. Two copies with the same [`AttemptId`] are
+//! therefore different records, even if they are equal.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,12 +34,14 @@ impl fmt::Display for AttemptId {
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
     connection: u32,
-    /// The number of errors for each partition, counted from its first batch with a record to divert.
+    /// The number of errors for each partition, counted from its first batch with a record to
+    /// divert.
     errors: BTreeMap<(OwnedKey, i32), u32>,
 }
 
 impl Attempts {
-    /// Returns the id for the copies of a partition's batch. `new_connection` returns an id that no other connection has.
+    /// Returns the id for the copies of a partition's batch. `new_connection` returns an id that no
+    /// other connection has.
     pub(crate) fn current(
         &mut self,
         topic: TopicKey<'_>,

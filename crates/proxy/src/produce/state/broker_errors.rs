@@ -1,7 +1,8 @@
-//! Remembers the broker's retriable errors while later requests wait in sizegate. `commit/ordering.rs` states the rule.
+//! Remembers the broker's retriable errors while later requests wait in sizegate.
+//! `commit/ordering.rs` states the rule.
 //!
-//! Invariant: an error applies only to requests that may have begun to arrive at its time, and is forgotten after the last of
-//! them. No error therefore needs a timeout.
+//! Invariant: an error applies only to requests that may have begun to arrive at its time, and is
+//! forgotten after the last of them. No error therefore needs a timeout.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -12,7 +13,8 @@ use sizegate_protocol::count::{Count as _, total};
 use super::failed_batches::Key;
 use crate::topics::OwnedKey;
 
-/// The approximate memory of one topic without its name, most of which is the first node of its map.
+/// The approximate memory of one topic without its name, most of which is the first node of its
+/// map.
 const TOPIC_BYTES: usize = 384;
 /// The approximate memory of one error.
 const ENTRY_BYTES: usize = 64;
@@ -24,7 +26,8 @@ pub(crate) struct BrokerErrors {
     topics: BTreeMap<OwnedKey, BTreeMap<i32, Instant>>,
     /// A time that no entry precedes; `None` if there are no entries.
     oldest: Option<Instant>,
-    /// The last time at which a request waited. Every request that had begun to arrive by then has waited too.
+    /// The last time at which a request waited. Every request that had begun to arrive by then has
+    /// waited too.
     waited_at: Option<Instant>,
     /// The time since which requests may have been waiting unread in the socket.
     unread_since: Option<Instant>,
@@ -37,14 +40,16 @@ impl BrokerErrors {
         self.oldest.is_none()
     }
 
-    /// Returns the earliest time at which a request whose first byte was read at `read_at` may have begun to arrive.
+    /// Returns the earliest time at which a request whose first byte was read at `read_at` may have
+    /// begun to arrive.
     #[inline]
     pub(crate) fn begun(&self, read_at: Instant) -> Instant {
         self.unread_since
             .map_or(read_at, |since| since.min(read_at))
     }
 
-    /// Returns whether the batches of a request that began at `begun` may have to be held, so that it must not take a fast path.
+    /// Returns whether the batches of a request that began at `begun` may have to be held, so that
+    /// it must not take a fast path.
     #[inline]
     pub(crate) fn may_hold(&self, begun: Instant) -> bool {
         !self.is_empty() && Some(begun) <= self.waited_at
@@ -66,7 +71,8 @@ impl BrokerErrors {
         self.unread_since.get_or_insert(now);
     }
 
-    /// Records that every request which waited in the socket has been committed, if `is_caught_up` says so.
+    /// Records that every request which waited in the socket has been committed, if `is_caught_up`
+    /// says so.
     #[inline]
     pub(crate) fn catch_up(&mut self, is_caught_up: impl FnOnce() -> bool) {
         if self.unread_since.is_some() && is_caught_up() {
@@ -104,7 +110,8 @@ impl BrokerErrors {
         batch.base_sequence > 0 && failed_at.is_some_and(|at| *at >= begun)
     }
 
-    /// Forgets a partition's error if a retry was read after it, at `read_at`. No unread batch can precede that error anymore.
+    /// Forgets a partition's error if a retry was read after it, at `read_at`. No unread batch can
+    /// precede that error anymore.
     pub(crate) fn forget_retried(&mut self, key: &Key, read_at: Instant) {
         let (_, partition, topic) = key;
         if let Some(errors) = self.topics.get_mut(topic)
@@ -115,7 +122,8 @@ impl BrokerErrors {
         }
     }
 
-    /// Forgets the entries that precede the oldest uncommitted request, which began at `begun`, or all if there is none.
+    /// Forgets the entries that precede the oldest uncommitted request, which began at `begun`, or
+    /// all if there is none.
     #[cold]
     pub(crate) fn forget_before(&mut self, begun: Option<Instant>) {
         if begun.is_some_and(|begun| Some(begun) <= self.oldest) {

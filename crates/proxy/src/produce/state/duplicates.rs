@@ -1,6 +1,7 @@
 //! Finds the topics and partitions that one request names more than once.
 //!
-//! It sorts vectors that are reused between requests, so even a request with a thousand partitions needs no hashing.
+//! It sorts vectors that are reused between requests, so even a request with a thousand partitions
+//! needs no hashing.
 
 use sizegate_protocol::wire::Malformed;
 use sizegate_protocol::wire::produce::{ProduceLayout, TopicKey};
@@ -75,8 +76,8 @@ impl Duplicates {
         Ok(self.positions.is_sorted_by(|a, b| a < b))
     }
 
-    /// Keeps only the last batch of a repeated partition, as the broker does. A batch that fails the broker's first
-    /// checks is kept too, because it determines the response.
+    /// Keeps only the last batch of a repeated partition, as the broker does. A batch that fails
+    /// the broker's first checks is kept too, because it determines the response.
     pub(crate) fn keep_last(&mut self, layout: &ProduceLayout, evaluated: &mut Vec<Evaluated>) {
         self.positions.clear();
         let batches = evaluated.iter().enumerate();

@@ -43,7 +43,8 @@ struct Failed {
 enum Retry {
     /// sizegate failed the batch at this time, so its retry is expected on this connection.
     Here(Instant),
-    /// The batch was held for an error of the broker, so its retry may go to a new leader, and is never overdue.
+    /// The batch was held for an error of the broker, so its retry may go to a new leader, and is
+    /// never overdue.
     Anywhere {
         /// The sequence number of the last batch that was held.
         last_held: i32,
@@ -56,7 +57,8 @@ impl FailedBatches {
         self.batches.is_empty()
     }
 
-    /// Returns whether a producer has a failed batch, in which case its requests must not take a fast path.
+    /// Returns whether a producer has a failed batch, in which case its requests must not take a
+    /// fast path.
     #[inline]
     pub(crate) fn has_producer(&self, producer_id: i64) -> bool {
         !self.batches.is_empty() && self.find_producer(producer_id)
@@ -74,7 +76,8 @@ impl FailedBatches {
         self.has_overflowed
     }
 
-    /// Returns whether a batch was held back for a retry that is overdue, so that the connection must be closed.
+    /// Returns whether a batch was held back for a retry that is overdue, so that the connection
+    /// must be closed.
     pub(crate) const fn is_retry_overdue(&self) -> bool {
         self.is_retry_overdue
     }
@@ -84,11 +87,13 @@ impl FailedBatches {
         self.batches.len().saturating_mul(ENTRY_BYTES)
     }
 
-    /// Returns the error for a batch that would overtake a failed one, and forgets a failed batch that is resolved.
+    /// Returns the error for a batch that would overtake a failed one, and forgets a failed batch
+    /// that is resolved.
     pub(crate) fn check(&mut self, key: &Key, batch: &BatchHeader) -> Option<i16> {
         let failed = self.batches.get_mut(key)?;
         let is_same_epoch = batch.producer_epoch == failed.epoch;
-        // Clients retry in order, so one that resends a later batch first has given up on the failed one.
+        // Clients retry in order, so one that resends a later batch first has given up on the
+        // failed one.
         let sequence = batch.base_sequence;
         let is_resent = [Some(failed.sequence), failed.held].contains(&Some(sequence))
             || matches!(failed.retry, Retry::Anywhere { last_held }

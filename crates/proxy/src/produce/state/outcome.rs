@@ -1,6 +1,7 @@
 //! The result of evaluating one partition.
 //!
-//! Matches on [`Outcome`] use no wildcard, so that the compiler points to every place that a new variant affects.
+//! Matches on [`Outcome`] use no wildcard, so that the compiler points to every place that a new
+//! variant affects.
 
 use std::sync::Arc;
 
@@ -31,8 +32,8 @@ pub(crate) enum Outcome {
     Pass,
     /// The broker will refuse the partition, whatever other batches the request has for it.
     InvalidPartition,
-    /// The broker will refuse the whole request before it checks sizes, for example for a transactional batch without a
-    /// transactional id.
+    /// The broker will refuse the whole request before it checks sizes, for example for a
+    /// transactional batch without a transactional id.
     InvalidRequest,
     /// The batch is within all limits.
     Within(Measured),
@@ -166,7 +167,8 @@ impl Outcome {
         }
     }
 
-    /// Returns whether this batch determines the broker's response even if it is not the partition's last.
+    /// Returns whether this batch determines the broker's response even if it is not the
+    /// partition's last.
     pub(crate) const fn decides_response(&self) -> bool {
         match self {
             Self::InvalidPartition | Self::InvalidRequest => true,
@@ -227,7 +229,8 @@ impl Measured {
             (_, new) => new,
         };
         facts.largest = facts.largest.or(inspection.largest);
-        // A record keeps its first summary, which differs from that in its violation only by the rest of one field.
+        // A record keeps its first summary, which differs from that in its violation only by the
+        // rest of one field.
         if inspection.seen.map(|it| it.index) > facts.seen.map(|it| it.index) {
             facts.seen = inspection.seen;
         }
@@ -288,8 +291,8 @@ fn is_total_near(policy: &TopicPolicy, header: &BatchHeader, bytes: u64, limit_b
     policy.is_near(bytes, limit_bytes) && !is_full_batch(header, bytes, limit_bytes)
 }
 
-/// Returns whether a batch may be a default producer's full one, under a limit that admits all of those. Such a batch cannot
-/// grow, so it is not near that limit.
+/// Returns whether a batch may be a default producer's full one, under a limit that admits all of
+/// those. Such a batch cannot grow, so it is not near that limit.
 const fn is_full_batch(header: &BatchHeader, bytes: u64, limit_bytes: u64) -> bool {
     header.records_count > 1 && bytes <= BATCHING_BYTES && limit_bytes >= BATCHING_BYTES
 }

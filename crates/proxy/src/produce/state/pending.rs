@@ -19,8 +19,8 @@ pub(crate) struct PendingProduce {
     pub arrival: RequestArrival,
     /// The memory reserved for the frame.
     pub lease: Lease,
-    /// The rules of the first evaluation, which apply to the request even after a reload. It is `None` until the request
-    /// has to wait.
+    /// The rules of the first evaluation, which apply to the request even after a reload. It is
+    /// `None` until the request has to wait.
     pub policy: Option<Arc<Policy>>,
     /// The results of the completed phases.
     pub progress: Progress,
@@ -32,7 +32,8 @@ impl PendingProduce {
         Arc::new(std::mem::take(&mut self.lease))
     }
 
-    /// Ends [`PendingProduce::lend_lease`]. If cancelled work still has the memory, the frame holds it too.
+    /// Ends [`PendingProduce::lend_lease`]. If cancelled work still has the memory, the frame holds
+    /// it too.
     pub(crate) fn reclaim_lease(&mut self, lease: Arc<Lease>) {
         match Arc::try_unwrap(lease) {
             Ok(lease) => self.lease = lease,

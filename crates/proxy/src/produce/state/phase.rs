@@ -19,8 +19,9 @@ use crate::topics::TopicHandle;
 ///                                                                        unconfirmed limit
 /// ```
 ///
-/// A request skips every phase that has no work for it, so most requests are `Ready` at once. `evaluate::phases` selects
-/// the phase, `steps` does its work, and [`Progress`](super::Progress) keeps the result.
+/// A request skips every phase that has no work for it, so most requests are `Ready` at once.
+/// `evaluate::phases` selects the phase, `steps` does its work, and [`Progress`](super::Progress)
+/// keeps the result.
 #[derive(Debug)]
 pub(crate) enum Phase {
     /// These topic ids are resolved to names.
@@ -31,7 +32,8 @@ pub(crate) enum Phase {
     Decoding(Vec<DeferredDecode>),
     /// The broker is asked whether the client may write to these topics.
     Authorizing(Vec<Arc<str>>),
-    /// The broker confirms that these topics and their partitions exist, and reports their current limits.
+    /// The broker confirms that these topics and their partitions exist, and reports their current
+    /// limits.
     Confirming(Vec<ToConfirm>),
     /// The records with the ticket header in these batches are verified.
     Verifying(Vec<ToVerify>),
@@ -48,8 +50,8 @@ pub(crate) enum Phase {
 pub(crate) struct ToConfirm {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// Whether to ask the broker for a partition that the control plane does not know. Otherwise only the limits are
-    /// read.
+    /// Whether to ask the broker for a partition that the control plane does not know. Otherwise
+    /// only the limits are read.
     pub is_partition_unknown: bool,
     /// The topic's id, if the request names the topic by id.
     pub id: Option<Uuid>,

@@ -13,15 +13,16 @@ use crate::produce::decode_key::{DecodeKey, Pass};
 use crate::produce::inspect::Decoded;
 use crate::topics::{Learned, TopicHandle};
 
-/// A learned limit of at most this age may refuse a batch without being read again. No broker changes a limit and
-/// reports it faster, and a client that resends a refused batch without a pause causes at most 200 reads per second.
+/// A learned limit of at most this age may refuse a batch without being read again. No broker
+/// changes a limit and reports it faster, and a client that resends a refused batch without a pause
+/// causes at most 200 reads per second.
 pub(crate) const MAX_LIMIT_AGE: Duration = Duration::from_millis(5);
 
 /// The results of verification, by partition entry.
 pub(crate) type Verifications = BTreeMap<usize, Result<Verified, VerifyError>>;
 
-/// The result of each completed [`Phase`](super::Phase), in their order. One is created and dropped for every request, so
-/// it is small and allocates nothing until a phase has had work.
+/// The result of each completed [`Phase`](super::Phase), in their order. One is created and dropped
+/// for every request, so it is small and allocates nothing until a phase has had work.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// The real sizes of a request whose frame holds only its batch header.
@@ -128,8 +129,8 @@ impl Progress {
         }
     }
 
-    /// Discards confirmations that have become too old to justify a refusal, and the refusals that rest on them. They are
-    /// repeated if they still matter.
+    /// Discards confirmations that have become too old to justify a refusal, and the refusals that
+    /// rest on them. They are repeated if they still matter.
     pub(crate) fn expire_confirmations(&mut self) {
         self.confirmations = None;
         if let Some(settled) = &mut self.settled {
@@ -172,13 +173,15 @@ impl Progress {
         }
     }
 
-    /// Adds the results of a background decode. Another may follow if a learned limit turns out not to apply.
+    /// Adds the results of a background decode. Another may follow if a learned limit turns out not
+    /// to apply.
     pub(crate) fn add_inspected(&mut self, decoded: Vec<Decoded>) {
         self.decodes = self.decodes.saturating_add(1);
         self.remember(decoded);
     }
 
-    /// Keeps the results of decodes for later evaluations. They replace earlier results with the same key.
+    /// Keeps the results of decodes for later evaluations. They replace earlier results with the
+    /// same key.
     pub(crate) fn remember(&mut self, mut decoded: Vec<Decoded>) {
         let findings = self.findings.get_or_insert_default();
         decoded.append(&mut findings.decoded);
@@ -213,7 +216,8 @@ impl Progress {
             || findings.is_some_and(|findings| findings.ticket_free.contains(&partition_entry))
     }
 
-    /// Returns the learned limits to apply: the confirmed ones after a confirmation, and the cached ones before.
+    /// Returns the learned limits to apply: the confirmed ones after a confirmation, and the cached
+    /// ones before.
     pub(crate) fn learned(&self, topic: &TopicHandle) -> Learned {
         let Some(confirmations) = &self.confirmations else {
             return topic.learned();
@@ -229,7 +233,8 @@ impl Progress {
         }
     }
 
-    /// Returns the broker's answer about the client's permission to write to a topic, once it has been asked for.
+    /// Returns the broker's answer about the client's permission to write to a topic, once it has
+    /// been asked for.
     pub(crate) fn access(&self, topic: &str) -> Option<Access> {
         self.access.as_ref()?.get(topic).copied()
     }
@@ -239,7 +244,8 @@ impl Progress {
         self.access.get_or_insert_default().insert(topic, access);
     }
 
-    /// Records a batch's outcome after rewriting. A refusal that rests on an unconfirmed limit is planned again instead.
+    /// Records a batch's outcome after rewriting. A refusal that rests on an unconfirmed limit is
+    /// planned again instead.
     pub(crate) fn settle(&mut self, batch: &ToRewrite, outcome: Outcome) {
         if outcome
             .learned_limit()

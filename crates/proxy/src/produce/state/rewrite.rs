@@ -31,21 +31,25 @@ pub(crate) struct ToRewrite {
     pub violation: Violation,
     /// The learned limits that may refuse the batch.
     pub learned: Learned,
-    /// Those, or else a recently cached limit of the topic. They choose the records to divert and their placeholders.
+    /// Those, or else a recently cached limit of the topic. They choose the records to divert and
+    /// their placeholders.
     pub likely: Learned,
     /// The largest part with which the request stays within the broker's limit.
     pub max_sendable_bytes: u64,
-    /// The broker of the client's connection. It answers the lookups, because any other one may be down.
+    /// The broker of the client's connection. It answers the lookups, because any other one may be
+    /// down.
     pub node_id: Option<i32>,
     pub decode: Decode,
     pub acks: Acks,
     pub timeout_ms: i32,
-    /// The id that distinguishes this batch's copies from those of a retry, or `None` if the batch is offloaded.
+    /// The id that distinguishes this batch's copies from those of a retry, or `None` if the batch
+    /// is offloaded.
     pub attempt: Option<AttemptId>,
 }
 
 impl ToRewrite {
-    /// Returns whether the batch has sequence numbers, so that it must stay one batch with as many records.
+    /// Returns whether the batch has sequence numbers, so that it must stay one batch with as many
+    /// records.
     pub(crate) const fn is_sequenced(&self) -> bool {
         self.measured.header.producer_id >= 0
     }
@@ -59,13 +63,15 @@ pub(crate) enum RewriteKind {
 }
 
 impl RewriteKind {
-    /// Returns the action that may fix a violation of this policy. In observe mode, a diversion is planned too.
+    /// Returns the action that may fix a violation of this policy. In observe mode, a diversion is
+    /// planned too.
     pub(crate) fn of(policy: &TopicPolicy, violation: &Violation) -> Option<Self> {
         let offload = policy.offloads(violation).then_some(Self::Offload);
         offload.or_else(|| policy.diverts(violation).then_some(Self::Divert))
     }
 
-    /// Returns whether the action's writes must follow the order of the requests, and must not be repeated.
+    /// Returns whether the action's writes must follow the order of the requests, and must not be
+    /// repeated.
     pub(crate) const fn is_ordered(self) -> bool {
         match self {
             Self::Divert => true,
@@ -145,7 +151,8 @@ pub(crate) struct Offloaded {
     pub store: StoreKind,
     pub records: u64,
     pub bytes: u64,
-    /// The objects that did not exist before. They count as orphans unless their batch is forwarded or held.
+    /// The objects that did not exist before. They count as orphans unless their batch is forwarded
+    /// or held.
     pub new_objects: Vec<Arc<NewObject>>,
 }
 
@@ -178,7 +185,8 @@ pub(crate) enum OffloadError {
     Unread(Arc<str>),
 }
 
-/// The reason why a batch's records were not diverted. Its text completes "Nothing was diverted, because …".
+/// The reason why a batch's records were not diverted. Its text completes "Nothing was diverted,
+/// because …".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DivertError {
     #[error(

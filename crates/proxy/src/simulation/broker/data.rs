@@ -17,8 +17,8 @@ use crate::simulation::records;
 use crate::simulation::scenario::FaultKind;
 
 impl Cluster {
-    /// Handles a Produce request and returns the response. With `acks=0`, returns an empty response on success and `None`
-    /// on failure.
+    /// Handles a Produce request and returns the response. With `acks=0`, returns an empty response
+    /// on success and `None` on failure.
     pub(super) fn produce(&self, received: &Received, throttle_ms: u64) -> Option<Vec<u8>> {
         let request: ProduceRequest = received.decode();
         let mut response = ProduceResponse::default().with_throttle_time_ms(throttle_ms as i32);

@@ -1,6 +1,7 @@
 //! Answers Fetch and ListOffsets from the logs, with the sessions of Kafka's `FetchSession.scala`.
 //!
-//! Unlike Kafka, a broker evicts no session, treats every `min_bytes` as 1, and sends no hint about a new leader.
+//! Unlike Kafka, a broker evicts no session, treats every `min_bytes` as 1, and sends no hint about
+//! a new leader.
 
 use std::collections::BTreeMap;
 
@@ -131,7 +132,8 @@ impl Cluster {
         }
     }
 
-    /// Reads a session's partitions. An incremental response omits those without news, and moves those with records to the end.
+    /// Reads a session's partitions. An incremental response omits those without news, and moves
+    /// those with records to the end.
     fn read(
         &self,
         broker: usize,

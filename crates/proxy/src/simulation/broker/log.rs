@@ -1,4 +1,5 @@
-//! Keeps the batches of each partition, and reads them as Kafka's `ReplicaManager.readFromLog` does.
+//! Keeps the batches of each partition, and reads them as Kafka's `ReplicaManager.readFromLog`
+//! does.
 //!
 //! Unlike Kafka's, a log has one segment, never deletes a record, and is replicated instantly.
 
@@ -59,8 +60,8 @@ impl Room {
         }
     }
 
-    /// Returns the number of bytes that the response takes from `batches`. They may end within a batch, but not within the
-    /// first. Only the first batch of a response may exceed the limits.
+    /// Returns the number of bytes that the response takes from `batches`. They may end within a
+    /// batch, but not within the first. Only the first batch of a response may exceed the limits.
     pub(super) fn take(&mut self, batches: &[StoredBatch], partition_max_bytes: usize) -> usize {
         let first_bytes = batches.first().map_or(0, |batch| batch.bytes.len());
         let limit = partition_max_bytes.min(self.bytes);

@@ -90,8 +90,9 @@ pub(super) fn api_versions() -> ApiVersionsResponse {
 }
 
 impl Cluster {
-    /// Returns a partition's leader. Partition `n` of a side topic has the same leader as partition `n + 1` of other topics,
-    /// so that a diverted copy goes to a different broker than the rest of its batch.
+    /// Returns a partition's leader. Partition `n` of a side topic has the same leader as partition
+    /// `n + 1` of other topics, so that a diverted copy goes to a different broker than the rest of
+    /// its batch.
     pub(super) fn leader(&self, topic: &str, partition: i32) -> usize {
         let leaders = self.leaders.lock();
         leaders

@@ -1,10 +1,11 @@
 //! Checks the sequence numbers of idempotent producers.
 //!
-//! As in Kafka, a partition accepts any sequence number from an unknown producer, and remembers nothing of a batch that it
-//! has not stored. So if a producer's first batch fails, the broker cannot stop later batches from overtaking it.
+//! As in Kafka, a partition accepts any sequence number from an unknown producer, and remembers
+//! nothing of a batch that it has not stored. So if a producer's first batch fails, the broker
+//! cannot stop later batches from overtaking it.
 //!
-//! Also as in Kafka (`ProducerStateEntry`), a batch is a duplicate if it has the producer id, the epoch and the sequence
-//! range of one of the last five batches. Its records are not compared.
+//! Also as in Kafka (`ProducerStateEntry`), a batch is a duplicate if it has the producer id, the
+//! epoch and the sequence range of one of the last five batches. Its records are not compared.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -15,7 +16,8 @@ use sizegate_protocol::error_code::{INVALID_PRODUCER_EPOCH, OUT_OF_ORDER_SEQUENC
 use crate::simulation::history::claims::Partition;
 use crate::simulation::scenario::RETAINED_BATCHES;
 
-/// The base value for the producer ids that brokers assign. Simulated clients request no id, and use their own index instead.
+/// The base value for the producer ids that brokers assign. Simulated clients request no id, and
+/// use their own index instead.
 const FIRST_ASSIGNED_ID: i64 = 1_000_000;
 
 #[derive(Default)]
@@ -42,8 +44,8 @@ impl Producers {
         FIRST_ASSIGNED_ID + self.assigned_ids
     }
 
-    /// Checks a batch's sequence number. Returns `next_offset` if the batch must be appended, or its original offset if it
-    /// is a duplicate.
+    /// Checks a batch's sequence number. Returns `next_offset` if the batch must be appended, or
+    /// its original offset if it is a duplicate.
     pub(super) fn admit(
         &mut self,
         partition: &Partition,

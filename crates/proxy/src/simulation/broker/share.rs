@@ -1,9 +1,11 @@
 //! Answers ShareFetch and ShareAcknowledge, with the sessions of Kafka's `SharePartitionManager`.
 //!
-//! As in Kafka 4.4, the partitions take turns at the first place, those with available records share `max_bytes` equally, and
-//! whole batches are acquired until `max_records` is reached. A member's locks are released when its connection closes.
+//! As in Kafka 4.4, the partitions take turns at the first place, those with available records
+//! share `max_bytes` equally, and whole batches are acquired until `max_records` is reached. A
+//! member's locks are released when its connection closes.
 //!
-//! Unlike Kafka, a broker has no group coordinator, supports only version 1, and treats every `min_bytes` as 1.
+//! Unlike Kafka, a broker has no group coordinator, supports only version 1, and treats every
+//! `min_bytes` as 1.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -90,7 +92,8 @@ impl Cluster {
         response.with_acquisition_lock_timeout_ms(self.world.claims().lock_ms as i32)
     }
 
-    /// Applies a request's acknowledgements and changes. Returns the session's partitions in the order of their turn.
+    /// Applies a request's acknowledgements and changes. Returns the session's partitions in the
+    /// order of their turn.
     fn update_share_session(
         &self,
         received: &Received,
@@ -201,7 +204,8 @@ impl Cluster {
         count > 0
     }
 
-    /// Applies the acknowledgements. The response omits their results, which no simulated consumer reads.
+    /// Applies the acknowledgements. The response omits their results, which no simulated consumer
+    /// reads.
     pub(super) fn share_acknowledge(&self, received: &Received) -> ShareAcknowledgeResponse {
         let request: ShareAcknowledgeRequest = received.decode();
         let (member, mut sessions) = (

@@ -1,10 +1,12 @@
 //! Locks records for the members of share groups, as Kafka's `SharePartition` does.
 //!
-//! Each acquisition counts as a delivery, whether its lock then expires or is released. A record whose last delivery ends
-//! without an acknowledgement is archived. A new leader does not know of the deliveries that were still locked.
+//! Each acquisition counts as a delivery, whether its lock then expires or is released. A record
+//! whose last delivery ends without an acknowledgement is archived. A new leader does not know of
+//! the deliveries that were still locked.
 //!
-//! Unlike Kafka, a partition does not limit the number of locked records, and does not acquire fewer records at a time when
-//! they near the delivery limit. Every group starts at offset 0. The history holds the state that outlasts a lock.
+//! Unlike Kafka, a partition does not limit the number of locked records, and does not acquire
+//! fewer records at a time when they near the delivery limit. Every group starts at offset 0. The
+//! history holds the state that outlasts a lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,7 +95,8 @@ impl Cluster {
         });
     }
 
-    /// Acknowledges all of these records, or none if the member does not hold one of them. Returns whether it succeeded.
+    /// Acknowledges all of these records, or none if the member does not hold one of them. Returns
+    /// whether it succeeded.
     pub(super) fn acknowledge(
         &self,
         member: Member,

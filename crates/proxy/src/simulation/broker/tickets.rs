@@ -1,4 +1,5 @@
-//! Records the tickets and the fallback records that reach the brokers, as the manual's ticket format defines them.
+//! Records the tickets and the fallback records that reach the brokers, as the manual's ticket
+//! format defines them.
 
 use bytes::Bytes;
 

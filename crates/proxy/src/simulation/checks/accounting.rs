@@ -8,8 +8,8 @@ use crate::simulation::history::{Attempt, Batch};
 use crate::simulation::records::RecordId;
 use crate::simulation::scenario::Acks;
 
-/// Reports every panic. Clients and brokers panic on an invalid message, such as a response that does not name exactly the
-/// requested partitions.
+/// Reports every panic. Clients and brokers panic on an invalid message, such as a response that
+/// does not name exactly the requested partitions.
 pub(super) fn peers_see_valid_messages(run: &Run<'_>, findings: &mut Vec<Finding>) {
     findings.extend(run.history.panics.iter().map(|(at, text)| Finding {
         at: *at,
@@ -18,8 +18,8 @@ pub(super) fn peers_see_valid_messages(run: &Run<'_>, findings: &mut Vec<Finding
     }));
 }
 
-/// Returns how many times each record is stored, grouped by batch. The count covers the record's own partition and the same
-/// partition of the side topic. Placeholders are not counted.
+/// Returns how many times each record is stored, grouped by batch. The count covers the record's
+/// own partition and the same partition of the side topic. Placeholders are not counted.
 pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
     let batches = &run.history.batches;
     let mut copies: Vec<Vec<usize>> = batches
@@ -42,7 +42,8 @@ pub(super) fn count_copies(run: &Run<'_>) -> Vec<Vec<usize>> {
     copies
 }
 
-/// Returns the batches that were sent but not completely stored. Each comes with its last attempt and a description of the loss.
+/// Returns the batches that were sent but not completely stored. Each comes with its last attempt
+/// and a description of the loss.
 pub(super) fn incomplete_batches<'a>(
     run: &'a Run<'_>,
 ) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
@@ -91,9 +92,12 @@ pub(super) fn only_oversized_batches_are_refused(run: &Run<'_>, findings: &mut V
 
 /// Checks for duplicates and reordering:
 ///
-/// * An idempotent batch must be stored in its topic once, and in order unless [`overtaking::is_unavoidable`] holds.
-/// * Other batches and diverted copies may be stored once per attempt. They may be out of order only after a retry.
-/// * The records of one connection must always reach the broker in the order in which they were sent.
+/// * An idempotent batch must be stored in its topic once, and in order unless
+///   [`overtaking::is_unavoidable`] holds.
+/// * Other batches and diverted copies may be stored once per attempt. They may be out of order
+///   only after a retry.
+/// * The records of one connection must always reach the broker in the order in which they were
+///   sent.
 pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let history = run.history;
     let is_idempotent = |batch: &Batch| run.plan(batch.client).acks == Acks::Idempotent;
@@ -147,7 +151,8 @@ pub(super) fn only_retries_duplicate_or_reorder(run: &Run<'_>, findings: &mut Ve
             if batch.attempts.len() > 1 && !is_sequenced {
                 continue;
             }
-            // With `acks=0`, requests on a client's next connection can overtake those on its previous one.
+            // With `acks=0`, requests on a client's next connection can overtake those on its
+            // previous one.
             let first = &history.attempts[batch.attempts[0]];
             let stream = (
                 batch.client,

@@ -1,5 +1,5 @@
-//! Checks that the proxy's memory stays within the limit and is eventually released. The total includes both the memory
-//! budget and the bytes in the proxy's sockets.
+//! Checks that the proxy's memory stays within the limit and is eventually released. The total
+//! includes both the memory budget and the bytes in the proxy's sockets.
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::scenario::MIB;

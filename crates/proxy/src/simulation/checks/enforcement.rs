@@ -5,8 +5,9 @@ use crate::simulation::history::Append;
 use crate::simulation::rules::Limits;
 use crate::simulation::scenario::BatchPlan;
 
-/// Checks each batch against the configurations that were in force from when it was sent until it was appended. The batch
-/// needs to satisfy only one of them, because a reload does not affect a request whose evaluation has started.
+/// Checks each batch against the configurations that were in force from when it was sent until it
+/// was appended. The batch needs to satisfy only one of them, because a reload does not affect a
+/// request whose evaluation has started.
 ///
 /// A member that outlives the objects stores whatever its broker accepts.
 pub(super) fn stored_batches_keep_the_enforced_limits(run: &Run<'_>, findings: &mut Vec<Finding>) {
@@ -34,8 +35,8 @@ pub(super) fn stored_batches_keep_the_enforced_limits(run: &Run<'_>, findings: &
     }
 }
 
-/// Returns the name of a limit that the batch certainly exceeds. This function counts only the bytes of values, so it
-/// underestimates the record size and the uncompressed size.
+/// Returns the name of a limit that the batch certainly exceeds. This function counts only the
+/// bytes of values, so it underestimates the record size and the uncompressed size.
 fn exceeded_limit(append: &Append, plan: &BatchPlan, limits: Limits) -> Option<&'static str> {
     let values = || {
         append

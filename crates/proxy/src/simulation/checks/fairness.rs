@@ -1,8 +1,9 @@
 //! Checks that a consumer's offloaded and plain partitions do not hold each other up.
 //!
-//! A direct connection delivers what fits a partition's limit in every response. The proxy must first read those values, so
-//! it has until the first request that begins after the time of a read. If a limit forces the partitions to take turns, a
-//! direct connection delivers one batch in each round, and the proxy must deliver one record in as many of those periods.
+//! A direct connection delivers what fits a partition's limit in every response. The proxy must
+//! first read those values, so it has until the first request that begins after the time of a read.
+//! If a limit forces the partitions to take turns, a direct connection delivers one batch in each
+//! round, and the proxy must deliver one record in as many of those periods.
 
 use std::ops::RangeInclusive;
 
@@ -14,10 +15,11 @@ use crate::simulation::time::{NEVER, Time, overlap, seconds};
 
 /// The time within which a store must answer for this check to apply.
 const READ_MS: u64 = 1000;
-/// The time within which a read finds a value lost, after its grace period: the longest backoff, and two attempts of four
-/// requests.
+/// The time within which a read finds a value lost, after its grace period: the longest backoff,
+/// and two attempts of four requests.
 const LOSS_MS: u64 = 15_000 + 8 * READ_MS;
-/// The periods that a damaged value may take: one to find the loss, one to write the fallback record, and one to pass it.
+/// The periods that a damaged value may take: one to find the loss, one to write the fallback
+/// record, and one to pass it.
 const TURNS_PER_DAMAGE: usize = 3;
 /// The time after a fault until the proxy's last timeout and backoff have ended.
 const AFTERMATH_MS: u64 = 30_000;
@@ -25,7 +27,8 @@ const AFTERMATH_MS: u64 = 30_000;
 const PROMPT_MS: u64 = 1000 - 5;
 /// The time that the proxy may need for a response that does not wait.
 const PROCESSING_MS: u64 = 50;
-/// An upper bound on the bytes that a record adds to a response besides its value, including its share of compression overhead.
+/// An upper bound on the bytes that a record adds to a response besides its value, including its
+/// share of compression overhead.
 pub(super) const RECORD_OVERHEAD_BYTES: usize = 500;
 
 impl Run<'_> {
@@ -106,8 +109,9 @@ pub(super) fn offloaded_partitions_advance(run: &Run<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// Follows a connection's responses from the attempt `id` on. Returns the end of the last of `turns` periods of `turn_ms`, if the
-/// partition of `from` has not reached the offset `target` by then.
+/// Follows a connection's responses from the attempt `id` on. Returns the end of the last of
+/// `turns` periods of `turn_ms`, if the partition of `from` has not reached the offset `target` by
+/// then.
 fn missed_deadline(
     run: &Run<'_>,
     id: usize,
@@ -150,8 +154,8 @@ fn missed_deadline(
     None
 }
 
-/// Returns the number of responses after which a direct connection has certainly served a partition, and the offset that it has
-/// then reached at least.
+/// Returns the number of responses after which a direct connection has certainly served a
+/// partition, and the offset that it has then reached at least.
 fn direct_delivery(run: &Run<'_>, plan: &ConsumerPlan, from: &Position, end: i64) -> (usize, i64) {
     let Protocol::Fetch {
         partition_max_bytes,
@@ -184,8 +188,8 @@ fn direct_delivery(run: &Run<'_>, plan: &ConsumerPlan, from: &Position, end: i64
     }
 }
 
-/// Counts the values that are ever damaged and that a partition may have to wait for: its own, and those of partitions with
-/// which it takes turns.
+/// Counts the values that are ever damaged and that a partition may have to wait for: its own, and
+/// those of partitions with which it takes turns.
 fn damages_ahead(run: &Run<'_>, poll: &Poll, own: &Position, takes_turns: bool) -> usize {
     let positions = poll.wanted.iter().map(|(position, _)| position);
     let ahead = positions

@@ -1,9 +1,10 @@
-//! Checks that the proxy delays a request by at most one second. This applies only while the client and its brokers are
-//! healthy and enough memory is available.
+//! Checks that the proxy delays a request by at most one second. This applies only while the client
+//! and its brokers are healthy and enough memory is available.
 //!
-//! A request's latency is measured from its first attempt to its final response, so a retriable error cannot hide a delay. The
-//! measurement starts no earlier than the end of the client's previous request. It excludes the client's own backoffs and any
-//! time during which memory is short. A request with offloaded values may also wait for the store.
+//! A request's latency is measured from its first attempt to its final response, so a retriable
+//! error cannot hide a delay. The measurement starts no earlier than the end of the client's
+//! previous request. It excludes the client's own backoffs and any time during which memory is
+//! short. A request with offloaded values may also wait for the store.
 
 use std::ops::RangeInclusive;
 
@@ -16,8 +17,8 @@ use crate::simulation::time::{NEVER, Time, overlap, seconds};
 const MAX_ADDED_MS: u64 = 1000;
 /// The assumed throughput of a direct connection to a healthy broker that responds immediately.
 const DIRECT_BYTES_PER_MS: usize = 50_000;
-/// The time after the end of a fault during which the proxy's own connections may still be affected. It covers one lookup
-/// timeout and one backoff.
+/// The time after the end of a fault during which the proxy's own connections may still be
+/// affected. It covers one lookup timeout and one backoff.
 const AFTERMATH_MS: u64 = 10_000;
 /// The documented delay of a topic's first ticket.
 const MARKER_MS: u64 = 3000;
@@ -34,8 +35,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     {
         let requests = &run.history.requests[run.history.clients[client].requests.clone()];
         let mut previous_end = 0;
-        // With `acks=0`, a fully diverted request has no observable end. Any delay that it causes therefore appears in the
-        // latency of the next request.
+        // With `acks=0`, a fully diverted request has no observable end. Any delay that it causes
+        // therefore appears in the latency of the next request.
         let mut follows_oversized = false;
         for (index, (request, (_, planned))) in requests.iter().zip(&plan.requests).enumerate() {
             let is_within_limits = is_within_limits(run, planned);
@@ -52,14 +53,15 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
                 .iter()
                 .map(|id| &run.history.attempts[*id])
                 .collect();
-            // A large request is checked only if it needs no rewriting. Unlike a small request, it may cause a memory
-            // shortage itself, which excuses its delay.
+            // A large request is checked only if it needs no rewriting. Unlike a small request, it
+            // may cause a memory shortage itself, which excuses its delay.
             let is_small = attempts[0].frame.len() <= MIB;
             if (!is_small && !is_within_limits) || matches!(planned, RequestPlan::JoinGroup { .. })
             {
                 continue;
             }
-            // If a fault or a later request affects only the retries, the first attempt is checked alone.
+            // If a fault or a later request affects only the retries, the first attempt is checked
+            // alone.
             let first_end = end
                 .min(attempts[0].answered_at)
                 .min(run.session(attempts[0]).left_at);
@@ -83,7 +85,8 @@ pub(super) fn healthy_requests_are_not_delayed(run: &Run<'_>, findings: &mut Vec
     }
 }
 
-/// Returns the time for which a request may wait for the store and for its topic's first marker, or `None` if it has no bound.
+/// Returns the time for which a request may wait for the store and for its topic's first marker, or
+/// `None` if it has no bound.
 fn store_wait_ms(
     run: &Run<'_>,
     request: &RequestPlan,
@@ -101,8 +104,8 @@ fn store_wait_ms(
         .then(|| MARKER_MS + STORE_REQUESTS * claims.latency_ms.end())
 }
 
-/// Returns whether a client had an oversized request other than `request` in flight during a period. A retry waits behind that
-/// request, as it would at a broker.
+/// Returns whether a client had an oversized request other than `request` in flight during a
+/// period. A retry waits behind that request, as it would at a broker.
 fn sends_oversized(
     run: &Run<'_>,
     client: usize,
@@ -128,8 +131,9 @@ fn is_within_limits(run: &Run<'_>, request: &RequestPlan) -> bool {
     batches.all(|batch| run.scenario.is_within_limits(batch))
 }
 
-/// Returns a description of the delay if a request of `bytes` took too long while memory was available. If `is_small` is
-/// true, only the memory that other clients need counts towards a shortage.
+/// Returns a description of the delay if a request of `bytes` took too long while memory was
+/// available. If `is_small` is true, only the memory that other clients need counts towards a
+/// shortage.
 fn describe_delay(
     run: &Run<'_>,
     client: usize,
@@ -167,8 +171,8 @@ fn describe_delay(
     })
 }
 
-/// Returns the period from a request's first attempt to its final response. With `acks=0`, the period ends when a broker has
-/// read the request.
+/// Returns the period from a request's first attempt to its final response. With `acks=0`, the
+/// period ends when a broker has read the request.
 fn period_of(run: &Run<'_>, request: &Request) -> Option<RangeInclusive<Time>> {
     let attempt = |id: Option<&usize>| id.map(|id| &run.history.attempts[*id]);
     let first = attempt(request.attempts.first())?;
@@ -197,8 +201,8 @@ fn are_peers_healthy(
                 .faults(session.broker, session.opened_at..=end)
                 .any(FaultKind::loses_connections)
     });
-    // Faults of other brokers can matter too. A client that reconnects may bootstrap from any broker, and the proxy uses
-    // its own broker connections to refuse or divert a batch.
+    // Faults of other brokers can matter too. A client that reconnects may bootstrap from any
+    // broker, and the proxy uses its own broker connections to refuse or divert a batch.
     let needs_others = !is_within_limits
         || sessions
             .iter()

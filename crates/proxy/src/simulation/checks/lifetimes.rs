@@ -1,7 +1,8 @@
 //! Checks the manual's table "Topics that outlive their objects" against the topics' true settings.
 //!
-//! The excuses are that table's cells which say "by age" for a topic that may outlive the objects, and their counterparts for
-//! diverting. Every batch of these runs fits once its large values are offloaded.
+//! The excuses are that table's cells which say "by age" for a topic that may outlive the objects,
+//! and their counterparts for diverting. Every batch of these runs fits once its large values are
+//! offloaded.
 
 use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
 
@@ -29,7 +30,8 @@ impl Run<'_> {
         self.lifetimes().settings(topic.name).outlives()
     }
 
-    /// Returns whether a topic is a member that receives the original of every batch that its broker accepts.
+    /// Returns whether a topic is a member that receives the original of every batch that its
+    /// broker accepts.
     pub(super) fn stores_originals(&self, topic: Topic) -> bool {
         let plan = self.lifetimes();
         !plan.has_reference_store && plan.is_member(topic) && self.outlives(topic)
@@ -41,7 +43,8 @@ impl Run<'_> {
         is_compacted(topic.name) || is_compacted(&side_topic(topic.name))
     }
 
-    /// Returns the topics that would keep a value of this size, or its dead letter, for longer than an object that expires.
+    /// Returns the topics that would keep a value of this size, or its dead letter, for longer than
+    /// an object that expires.
     fn outliving(&self, topic: Topic, value_bytes: usize) -> Vec<Topic> {
         let family = self.lifetimes().family_of(topic).filter(|family| {
             let fits =
@@ -64,7 +67,8 @@ impl Run<'_> {
         plan.settings(topic).is_denied || (cannot_wait && self.may_be_unread(topic, batch))
     }
 
-    /// Returns whether a batch was sent while the brokers failed to describe `topic`, to a proxy that had no earlier answer.
+    /// Returns whether a batch was sent while the brokers failed to describe `topic`, to a proxy
+    /// that had no earlier answer.
     fn may_be_unread(&self, topic: &str, batch: &Batch) -> bool {
         let may_be_unread = |attempt: &Attempt| {
             let session = self.session(attempt);

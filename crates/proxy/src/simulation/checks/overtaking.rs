@@ -1,15 +1,17 @@
-//! Decides whether the proxy could have kept an idempotent producer's batch from overtaking one that a broker had failed.
+//! Decides whether the proxy could have kept an idempotent producer's batch from overtaking one
+//! that a broker had failed.
 //!
-//! A broker accepts any sequence number from a producer that it does not know, so a direct connection has this race too. The
-//! proxy must not widen it.
+//! A broker accepts any sequence number from a producer that it does not know, so a direct
+//! connection has this race too. The proxy must not widen it.
 
 use sizegate_protocol::error_code::{NOT_ENOUGH_REPLICAS, is_retriable};
 
 use super::Run;
 use crate::simulation::history::{Append, BatchError, History};
 
-/// Returns whether a broker's error has caused the batch `overtaken` to be stored after a later one, and the first such batch
-/// followed no held one. That batch must also not have waited in the proxy or its socket when the error came back.
+/// Returns whether a broker's error has caused the batch `overtaken` to be stored after a later
+/// one, and the first such batch followed no held one. That batch must also not have waited in the
+/// proxy or its socket when the error came back.
 pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     let history = run.history;
     let stream = |batch: usize| {
@@ -42,10 +44,12 @@ pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     });
 
     let client = &run.session(attempt).connection;
-    // The proxy cannot tell a retry from a batch that was still on the network when the error passed it.
+    // The proxy cannot tell a retry from a batch that was still on the network when the error
+    // passed it.
     let begun_at = client.proxy_received_at(attempt.frame.start + 1);
     let forwarded_at = later.exchange.forwarded_at();
-    // A broker that reads slowly delays the requests on a direct connection as much, unless the proxy has delayed one of them.
+    // A broker that reads slowly delays the requests on a direct connection as much, unless the
+    // proxy has delayed one of them.
     let burst = burst_until(history, id);
     let is_delayed_by_proxy = history.appends.iter().any(|append| {
         let own = append.attempt.filter(|it| burst.contains(it));
@@ -84,7 +88,8 @@ fn burst_until(history: &History, id: usize) -> Vec<usize> {
     burst
 }
 
-/// Returns whether an error may be the proxy's demand to retry an earlier batch first. Old versions have no message.
+/// Returns whether an error may be the proxy's demand to retry an earlier batch first. Old versions
+/// have no message.
 fn may_be_hold(error: &BatchError) -> bool {
     error.code == NOT_ENOUGH_REPLICAS
         && (error.message.is_empty() || error.message.contains("must be retried first"))

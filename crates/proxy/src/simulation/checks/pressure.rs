@@ -1,9 +1,9 @@
-//! Computes how much memory the clients' requests needed. The result is based on their actual sizes, not on the proxy's own
-//! accounting.
+//! Computes how much memory the clients' requests needed. The result is based on their actual
+//! sizes, not on the proxy's own accounting.
 //!
-//! A frame needs its own size plus the size of its decompressed batches. It needs that memory from the moment the proxy
-//! reads its first byte. The need ends when a broker has read the frame, the client has a response or the connection is
-//! closed. The bytes in the proxy's sockets count too.
+//! A frame needs its own size plus the size of its decompressed batches. It needs that memory from
+//! the moment the proxy reads its first byte. The need ends when a broker has read the frame, the
+//! client has a response or the connection is closed. The bytes in the proxy's sockets count too.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -48,7 +48,8 @@ impl<'a> Pressure<'a> {
         }
     }
 
-    /// Returns the memory that the clients needed at each sample in a period, excluding the client `except`.
+    /// Returns the memory that the clients needed at each sample in a period, excluding the client
+    /// `except`.
     pub(super) fn during(
         &self,
         period: RangeInclusive<Time>,
@@ -93,8 +94,9 @@ impl<'a> Pressure<'a> {
         self.during(period, None).max().unwrap_or(0)
     }
 
-    /// Returns the peak memory of the frames that began during a period, together with the frames that were held then. Unlike
-    /// [`Self::peak`], it includes a burst between two samples, and it omits the sockets.
+    /// Returns the peak memory of the frames that began during a period, together with the frames
+    /// that were held then. Unlike [`Self::peak`], it includes a burst between two samples, and it
+    /// omits the sockets.
     pub(super) fn peak_of_frames(&self, period: RangeInclusive<Time>) -> usize {
         let held_bytes = |at: Time| {
             let held = self.frames.iter().filter(|frame| frame.held.contains(&at));

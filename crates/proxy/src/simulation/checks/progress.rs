@@ -1,4 +1,5 @@
-//! Checks that every client finishes, every reported close reason is correct, and forwarded requests are answered.
+//! Checks that every client finishes, every reported close reason is correct, and forwarded
+//! requests are answered.
 
 use super::{Finding, Run, megabytes};
 use crate::simulation::history::{Attempt, Session};
@@ -8,15 +9,18 @@ use crate::simulation::time::{NEVER, Time, seconds};
 
 /// The default `listener.idle_timeout`.
 const IDLE_TIMEOUT_MS: u64 = 600_000;
-/// The maximum delay between the proxy's decision to close a connection and its report of the close.
+/// The maximum delay between the proxy's decision to close a connection and its report of the
+/// close.
 const REPORT_DELAY_MS: u64 = 11_000;
 /// The documented maximum time that the process needs to exit after `--drain-timeout`.
 const EXIT_MS: u64 = 5000;
-/// The time for which a drain may wait for a consumer: the documented 2 s, plus a margin for periodic checks and network delay.
+/// The time for which a drain may wait for a consumer: the documented 2 s, plus a margin for
+/// periodic checks and network delay.
 const CONSUMER_DRAIN_MS: u64 = 2000 + 300;
 /// The documented maximum time for which a response waits for its values.
 const VALUE_WAIT_MS: u64 = 5000;
-/// The time after which a broker that accepts no bytes counts as stalled. An announced throttle time extends it.
+/// The time after which a broker that accepts no bytes counts as stalled. An announced throttle
+/// time extends it.
 const BROKER_TIMEOUT_MS: u64 = 30_000;
 
 pub(super) fn every_client_finishes(run: &Run<'_>, findings: &mut Vec<Finding>) {
@@ -50,7 +54,8 @@ fn peak_before_close(run: &Run<'_>, session: &Session) -> usize {
     let from = session
         .opened_at
         .max(session.closed_at.saturating_sub(REPORT_DELAY_MS));
-    // Include the first sample after the close, because memory can fill up and cause a close between two samples.
+    // Include the first sample after the close, because memory can fill up and cause a close
+    // between two samples.
     let sampled_bytes = run
         .pressure
         .peak(from..=session.closed_at.saturating_add(SAMPLE_INTERVAL_MS));
@@ -80,10 +85,12 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
                 || has_broker_fault(FaultKind::Silence)
                 || run.was_rejected_by_broker(session)
         }
-        // To the proxy, a broker that dies before its first response looks like one that requires a login.
+        // To the proxy, a broker that dies before its first response looks like one that requires a
+        // login.
         "unauthenticated" => has_broker_fault(FaultKind::Kill),
         "broker_unreachable" => run.has_lost_broker(session),
-        // A new proxy that cannot reach the cluster learns the brokers' addresses through its clients.
+        // A new proxy that cannot reach the cluster learns the brokers' addresses through its
+        // clients.
         "address_learned" => has_any_fault(),
         "shutdown" => run.drain_of(session).is_some(),
         "idle" => {
@@ -111,20 +118,20 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
             });
             (has_broker_fault(FaultKind::Silence) || is_muted) && is_memory_short()
         }
-        // With `acks=0`, the proxy closes the connection only after an error that would make a broker close it too.
-        // Refusing a batch for its size does not justify a close.
+        // With `acks=0`, the proxy closes the connection only after an error that would make a
+        // broker close it too. Refusing a batch for its size does not justify a close.
         "refused_without_response" => plan.acks == Acks::None && has_any_fault(),
         "retry_overdue" => {
             plan.acks == Acks::Idempotent && attempts().any(|attempt| attempt.has_error)
         }
-        // No other reason can be true, because no simulated peer sends malformed data, speaks another protocol, needs a
-        // login or exceeds a connection limit.
+        // No other reason can be true, because no simulated peer sends malformed data, speaks
+        // another protocol, needs a login or exceeds a connection limit.
         _ => false,
     }
 }
 
-/// Checks that the proxy delivers the outstanding responses before it closes a connection, provided that the client is reading
-/// and the broker is responding.
+/// Checks that the proxy delivers the outstanding responses before it closes a connection, provided
+/// that the client is reading and the broker is responding.
 pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for (id, attempt) in run.history.attempts.iter().enumerate() {
         let session = run.session(attempt);
@@ -148,7 +155,8 @@ pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<
             plan.habit,
             Habit::StopReading { .. } | Habit::Prefetch { .. }
         ) && plan.path.bytes_per_second.is_none();
-        // A split request may be only partly forwarded, because the client can stall after its first parts have been sent on.
+        // A split request may be only partly forwarded, because the client can stall after its
+        // first parts have been sent on.
         let is_complete =
             attempt.forwarded_bytes >= attempt.frame.len() || !run.was_client_slow(session);
         // A broker or a store that is slow enough makes any drain time out.
@@ -175,7 +183,8 @@ pub(super) fn forwarded_requests_are_answered(run: &Run<'_>, findings: &mut Vec<
     }
 }
 
-/// Returns the maximum time that the broker needs to process a full pipeline of this client's requests.
+/// Returns the maximum time that the broker needs to process a full pipeline of this client's
+/// requests.
 fn backlog_ms(run: &Run<'_>, client: usize) -> Time {
     let plan = run.plan(client);
     let Service::Slow { bytes_per_second } = plan.service else {
@@ -190,8 +199,9 @@ fn backlog_ms(run: &Run<'_>, client: usize) -> Time {
     (largest_bytes * plan.max_in_flight.min(plan.requests.len()) * 1000 / bytes_per_second) as Time
 }
 
-/// Checks that a drain ends in time, and that the proxy forwards no request that starts more than one second into the
-/// drain. The second check skips producers with `acks=0`, because the proxy reads ahead on their connections.
+/// Checks that a drain ends in time, and that the proxy forwards no request that starts more than
+/// one second into the drain. The second check skips producers with `acks=0`, because the proxy
+/// reads ahead on their connections.
 pub(super) fn drains_stop_between_requests(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for drain in &run.history.drains {
         let started_at = *drain.period.start();
@@ -226,7 +236,8 @@ fn is_without_acks(run: &Run<'_>, attempt: &Attempt) -> bool {
             .any(|(_, request)| request.is_produce())
 }
 
-/// Checks that a drain waits only briefly for Fetch and JoinGroup requests, which a consumer retries on its next connection.
+/// Checks that a drain waits only briefly for Fetch and JoinGroup requests, which a consumer
+/// retries on its next connection.
 pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for attempt in &run.history.attempts {
         let session = run.session(attempt);
@@ -236,7 +247,8 @@ pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec
             && attempt.forwarded_at < *drain.period.start()
             && let waited_ms @ CONSUMER_DRAIN_MS.. = session.closed_at - drain.period.start()
             && !may_await_acknowledgements(run, session, waited_ms)
-            // Skip clients that pause, because the proxy cannot know a request's API until its first bytes have arrived.
+            // Skip clients that pause, because the proxy cannot know a request's API until its
+            // first bytes have arrived.
             && !matches!(run.plan(attempt.client).habit, Habit::Pause { .. })
         {
             let text = format!(
@@ -248,7 +260,8 @@ pub(super) fn drains_do_not_wait_for_consumers(run: &Run<'_>, findings: &mut Vec
     }
 }
 
-/// Returns whether a drain may have waited this long to answer a share consumer's acknowledgements, which cannot be repeated.
+/// Returns whether a drain may have waited this long to answer a share consumer's acknowledgements,
+/// which cannot be repeated.
 fn may_await_acknowledgements(run: &Run<'_>, session: &Session, waited_ms: u64) -> bool {
     let consumer = run.plan(session.client).consumer.as_ref();
     consumer.is_some_and(|consumer| consumer.share_group().is_some())

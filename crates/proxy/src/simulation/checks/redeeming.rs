@@ -1,4 +1,5 @@
-//! Checks that a ticket follows its object, and that consumers receive every value that exists and none that is erased.
+//! Checks that a ticket follows its object, and that consumers receive every value that exists and
+//! none that is erased.
 
 use super::{Finding, Run};
 use crate::simulation::history::Attempt;
@@ -31,7 +32,8 @@ impl Run<'_> {
     }
 }
 
-/// Checks that the store has acknowledged a write of each ticket's object, or has confirmed that the object exists.
+/// Checks that the store has acknowledged a write of each ticket's object, or has confirmed that
+/// the object exists.
 pub(super) fn tickets_follow_their_objects(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let claims = &run.history.claims;
     for ticket in &claims.forwarded {
@@ -52,7 +54,8 @@ pub(super) fn tickets_follow_their_objects(run: &Run<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// Checks each offset that a consumer has received. A consumer itself checks their order, and cannot finish without all of them.
+/// Checks each offset that a consumer has received. A consumer itself checks their order, and
+/// cannot finish without all of them.
 pub(super) fn consumers_receive_each_value(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for (attempt, position, receipt) in run.receipts() {
         let stored = run.history.logs[&position.partition][position.offset as usize];
@@ -72,7 +75,8 @@ pub(super) fn consumers_receive_each_value(run: &Run<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// Returns the reason why a consumer must not have moved past a record of this `batch` without receiving it.
+/// Returns the reason why a consumer must not have moved past a record of this `batch` without
+/// receiving it.
 fn why_not_skippable(
     run: &Run<'_>,
     attempt: &Attempt,

@@ -17,7 +17,8 @@ fn finding(run: &Run<'_>, error: &BatchError, problem: &str) -> Finding {
     Finding::new(attempt.answered_at, attempt.client, text)
 }
 
-/// Checks that a refused attempt writes no records. An earlier attempt that failed for another reason may have written some.
+/// Checks that a refused attempt writes no records. An earlier attempt that failed for another
+/// reason may have written some.
 pub(super) fn refused_batches_write_nothing(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let copies = count_copies(run);
     for error in &run.history.errors {
@@ -71,8 +72,8 @@ pub(super) fn brokers_accept_the_size_of_every_part(run: &Run<'_>, findings: &mu
     }
 }
 
-/// Checks that a placeholder reaches a broker only after the write of the original record to the side topic has been
-/// acknowledged.
+/// Checks that a placeholder reaches a broker only after the write of the original record to the
+/// side topic has been acknowledged.
 pub(super) fn placeholders_follow_their_copies(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let mut copied = BTreeSet::new();
     for append in &run.history.appends {
@@ -97,7 +98,8 @@ pub(super) fn placeholders_follow_their_copies(run: &Run<'_>, findings: &mut Vec
     }
 }
 
-/// Checks that no part of a batch is sent after an earlier part has failed, which would leave a gap in the partition.
+/// Checks that no part of a batch is sent after an earlier part has failed, which would leave a gap
+/// in the partition.
 pub(super) fn no_part_follows_a_failed_one(run: &Run<'_>, findings: &mut Vec<Finding>) {
     let mut failed = BTreeSet::new();
     for append in &run.history.appends {
@@ -118,8 +120,9 @@ pub(super) fn no_part_follows_a_failed_one(run: &Run<'_>, findings: &mut Vec<Fin
     }
 }
 
-/// Checks that the proxy returns `NOT_ENOUGH_REPLICAS (19)` only after a fault or a memory shortage. In particular, a
-/// request must not time out merely because it waited behind earlier requests of the same client.
+/// Checks that the proxy returns `NOT_ENOUGH_REPLICAS (19)` only after a fault or a memory
+/// shortage. In particular, a request must not time out merely because it waited behind earlier
+/// requests of the same client.
 pub(super) fn only_faults_cause_retriable_errors(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for error in run
         .history

@@ -1,4 +1,5 @@
-//! Checks the records of offloading topics that a share group has missed, and the records that it has received twice.
+//! Checks the records of offloading topics that a share group has missed, and the records that it
+//! has received twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,8 +49,8 @@ fn missed<'a>(run: &'a Run<'_>) -> impl Iterator<Item = Missed<'a>> {
         })
 }
 
-/// The manual promises to deliver a redelivered record or to copy its ticket, so a loss is excused only if every redelivery was
-/// interrupted.
+/// The manual promises to deliver a redelivered record or to copy its ticket, so a loss is excused
+/// only if every redelivery was interrupted.
 pub(super) fn missed_records_reach_the_fallback_topic(run: &Run<'_>, findings: &mut Vec<Finding>) {
     for Missed {
         position,
@@ -72,8 +73,8 @@ pub(super) fn missed_records_reach_the_fallback_topic(run: &Run<'_>, findings: &
     }
 }
 
-/// Returns whether a response that may have had the records of an acquisition was lost, or a drain expired before their copy
-/// could be written.
+/// Returns whether a response that may have had the records of an acquisition was lost, or a drain
+/// expired before their copy could be written.
 fn is_interrupted(run: &Run<'_>, id: usize) -> bool {
     let history = run.history;
     let acquiring = &run.history.attempts[id];
@@ -98,7 +99,8 @@ fn is_interrupted(run: &Run<'_>, id: usize) -> bool {
         })
 }
 
-/// Returns whether a consumer is its group's only member, and always returns after the same time, before its locks expire.
+/// Returns whether a consumer is its group's only member, and always returns after the same time,
+/// before its locks expire.
 fn is_steady_only_member(run: &Run<'_>, client: usize) -> bool {
     let absences_ms = &run.plan(client).consumer.as_ref().unwrap().absences_ms;
     let lock_ms = run.scenario.claims.as_ref().unwrap().lock_ms;
@@ -110,7 +112,8 @@ fn is_steady_only_member(run: &Run<'_>, client: usize) -> bool {
             .all(|ms| *ms == absences_ms[0] && *ms < lock_ms)
 }
 
-/// Such a member acknowledges in time on a direct connection. Only a ticket may use up its lock, because it waits for its value.
+/// Such a member acknowledges in time on a direct connection. Only a ticket may use up its lock,
+/// because it waits for its value.
 pub(super) fn an_only_member_receives_plain_records_once(
     run: &Run<'_>,
     findings: &mut Vec<Finding>,

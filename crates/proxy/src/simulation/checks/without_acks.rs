@@ -1,9 +1,11 @@
-//! Checks that a batch with `acks=0` is stored once its client has written it completely, except in these cases:
+//! Checks that a batch with `acks=0` is stored once its client has written it completely, except in
+//! these cases:
 //!
 //! * The batch is refused, in which case the metrics must count it.
 //! * An injected fault affects the connection, or a broker closes the connection.
 //! * The proxy closes the connection for a documented reason.
-//! * The batch was written during a drain, it arrived more than a second into the drain, or the drain timed out.
+//! * The batch was written during a drain, it arrived more than a second into the drain, or the
+//!   drain timed out.
 
 use super::accounting::incomplete_batches;
 use super::{Finding, Run, progress};
@@ -12,11 +14,12 @@ use crate::simulation::rules::Rules;
 use crate::simulation::scenario::{Exit, FaultKind, Habit, MIB, Service};
 use crate::simulation::time::NEVER;
 
-/// The largest decompressed batch size that the proxy can divert with a memory limit of 64 MiB, the smallest in any scenario.
+/// The largest decompressed batch size that the proxy can divert with a memory limit of 64 MiB, the
+/// smallest in any scenario.
 const MIN_CEILING_BYTES: usize = 3 * MIB;
 
-/// Returns the `acks=0` batches that a client wrote but that were not completely stored. Skips batches whose loss is
-/// explained by a lost connection.
+/// Returns the `acks=0` batches that a client wrote but that were not completely stored. Skips
+/// batches whose loss is explained by a lost connection.
 pub(super) fn lost_batches<'a>(
     run: &'a Run<'_>,
 ) -> impl Iterator<Item = (&'a Batch, &'a Attempt, String)> {
@@ -96,8 +99,8 @@ fn has_lost_connection(run: &Run<'_>, attempt: &Attempt) -> bool {
         matches!(plan.habit, Habit::Vanish { exit, .. } if exit != Exit::Close) && read_at == NEVER;
     let is_drained = run.drain_of(session).is_some_and(|drain| {
         let started_at = *drain.period.start();
-        // A drain may miss bytes that are still in transit while the proxy's socket is empty. This can happen only on a
-        // slow link.
+        // A drain may miss bytes that are still in transit while the proxy's socket is empty. This
+        // can happen only on a slow link.
         let is_late = plan.path.bytes_per_second.is_some() && read_at >= started_at + 1000;
         attempt.written_at >= started_at
             || is_late

@@ -1,7 +1,9 @@
-//! Simulates a consumer that polls its partitions, is away after each response with records, and reconnects.
+//! Simulates a consumer that polls its partitions, is away after each response with records, and
+//! reconnects.
 //!
-//! Unlike a real consumer, it has no group coordinator and reads from one broker. It also sends its next request after its
-//! absence, whereas Java prefetches one response first. Between two requests, the proxy sees the same absence in both cases.
+//! Unlike a real consumer, it has no group coordinator and reads from one broker. It also sends its
+//! next request after its absence, whereas Java prefetches one response first. Between two
+//! requests, the proxy sees the same absence in both cases.
 
 mod fetch;
 mod share;
@@ -30,7 +32,8 @@ const MAX_WAIT_MS: i32 = 500;
 
 /// The protocol's part of a consumer.
 trait Reader {
-    /// Sends one request for records. Returns `None` if the consumer must look up its leader and connect again.
+    /// Sends one request for records. Returns `None` if the consumer must look up its leader and
+    /// connect again.
     async fn poll(&mut self, consumer: &mut Consumer<'_>) -> Option<Vec<(Position, Receipt)>>;
 
     /// Forgets the session, because its connection has ended.
@@ -131,7 +134,8 @@ fn have_producers_finished(world: &World) -> bool {
 }
 
 impl Consumer<'_> {
-    /// Sends a request for records, and records it as an attempt. `wanted` lists the requested offsets.
+    /// Sends a request for records, and records it as an attempt. `wanted` lists the requested
+    /// offsets.
     async fn request<R: Request>(
         &mut self,
         request: &R,
@@ -205,7 +209,8 @@ impl Consumer<'_> {
             .receipts = receipts;
     }
 
-    /// Returns the records of the complete batches in `fetched`, and the offset after the last of those batches.
+    /// Returns the records of the complete batches in `fetched`, and the offset after the last of
+    /// those batches.
     fn read(&mut self, fetched: Option<&Bytes>) -> (Vec<(i64, Receipt)>, Option<i64>) {
         let mut receipts = Vec::new();
         let mut end = None;

@@ -21,7 +21,8 @@ use crate::simulation::world::{PROXY_ADDRESS, World};
 
 /// The default `socket.connection.setup.timeout.ms`.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The correlation id of the requests that the history does not record as attempts, such as ApiVersions and Metadata.
+/// The correlation id of the requests that the history does not record as attempts, such as
+/// ApiVersions and Metadata.
 const SETUP_CORRELATION_ID: i32 = i32::MAX;
 
 /// An open connection. Dropping it closes the socket.
@@ -36,8 +37,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Looks up the leader of the client's partitions through the bootstrap address. Then connects to the address that the
-    /// proxy advertises for that leader.
+    /// Looks up the leader of the client's partitions through the bootstrap address. Then connects
+    /// to the address that the proxy advertises for that leader.
     pub(super) async fn to_leader(world: &Arc<World>, client: usize) -> Option<Self> {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(BACKLOG_TOPIC))));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));
@@ -111,7 +112,8 @@ impl Link {
         Some(link)
     }
 
-    /// Sends a request that the history does not record. Returns `None` if the connection is lost or times out.
+    /// Sends a request that the history does not record. Returns `None` if the connection is lost
+    /// or times out.
     pub(super) async fn call<R: Request>(
         &mut self,
         request: &R,
@@ -134,7 +136,8 @@ impl Link {
             .ok()
     }
 
-    /// Encodes a request as the connection's next frame. Returns the frame and its byte offset in the stream.
+    /// Encodes a request as the connection's next frame. Returns the frame and its byte offset in
+    /// the stream.
     pub(super) fn encode<R: Request>(
         &mut self,
         request: &R,

@@ -1,8 +1,9 @@
 //! Builds a client's requests and interprets their responses.
 //!
-//! An idempotent producer assigns a sequence number to each batch at its first attempt. A refused batch leaves a gap in the
-//! sequence, so the broker rejects the oldest unanswered batch as out of order. The producer then starts a new epoch for
-//! that partition and renumbers the remaining batches.
+//! An idempotent producer assigns a sequence number to each batch at its first attempt. A refused
+//! batch leaves a gap in the sequence, so the broker rejects the oldest unanswered batch as out of
+//! order. The producer then starts a new epoch for that partition and renumbers the remaining
+//! batches.
 
 use std::collections::BTreeMap;
 
@@ -30,11 +31,12 @@ use crate::simulation::world::World;
 
 const FETCH_VERSION: i16 = 12;
 const JOIN_GROUP_VERSION: i16 = 9;
-/// The number of attempts after which a client abandons a request that exceeds `socket.request.max.bytes`.
+/// The number of attempts after which a client abandons a request that exceeds
+/// `socket.request.max.bytes`.
 const MAX_HOPELESS_ATTEMPTS: usize = 3;
 
-/// The retry that a response requires: none, on the same connection, or at the new leader. If the partitions require
-/// different retries, the later variant takes precedence.
+/// The retry that a response requires: none, on the same connection, or at the new leader. If the
+/// partitions require different retries, the later variant takes precedence.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Retry {
     #[default]
@@ -59,7 +61,8 @@ pub(super) struct Messages<'a> {
     plan: &'a ClientPlan,
     /// The index of the client's first request in the history.
     first_request: usize,
-    /// The sent batches that have no final response, each with the producer epoch in which it was sent.
+    /// The sent batches that have no final response, each with the producer epoch in which it was
+    /// sent.
     unanswered: BTreeMap<usize, (Bytes, i16)>,
     /// The sequence number of each partition's next batch.
     sequences: BTreeMap<(Topic, usize), Sequence>,
@@ -77,7 +80,8 @@ impl<'a> Messages<'a> {
         }
     }
 
-    /// Returns the index of the first unfinished request at or after `from`, or the number of requests if there is none.
+    /// Returns the index of the first unfinished request at or after `from`, or the number of
+    /// requests if there is none.
     pub(super) fn first_unfinished(&self, from: usize) -> usize {
         let (history, count) = (self.world.history.lock(), self.plan.requests.len());
         let is_unfinished =
@@ -85,8 +89,8 @@ impl<'a> Messages<'a> {
         (from..count).find(is_unfinished).unwrap_or(count)
     }
 
-    /// Starts an attempt that sends a request's unanswered batches. Records the attempt in the history, and returns it with
-    /// its frame.
+    /// Starts an attempt that sends a request's unanswered batches. Records the attempt in the
+    /// history, and returns it with its frame.
     pub(super) fn start(&mut self, request: usize, link: &mut Link) -> (Sent, Bytes) {
         let world = self.world;
         let mut history = world.history.lock();
@@ -123,8 +127,8 @@ impl<'a> Messages<'a> {
                 link.encode(&request, JOIN_GROUP_VERSION, id)
             }
         };
-        // Give up on a request that exceeds `socket.request.max.bytes`, because the broker closes the connection at every
-        // attempt. A real client would retry until its delivery timeout.
+        // Give up on a request that exceeds `socket.request.max.bytes`, because the broker closes
+        // the connection at every attempt. A real client would retry until its delivery timeout.
         let entry = &mut history.requests[self.first_request + request];
         if entry.attempts.len() == MAX_HOPELESS_ATTEMPTS
             && frame.len() > world.scenario.max_request_bytes
@@ -185,7 +189,8 @@ impl<'a> Messages<'a> {
         request
     }
 
-    /// Builds a batch. A retry reuses the same bytes, unless the epoch has changed and the batch needs a new sequence number.
+    /// Builds a batch. A retry reuses the same bytes, unless the epoch has changed and the batch
+    /// needs a new sequence number.
     fn part(&mut self, id: usize, plan: &BatchPlan) -> Part {
         let next = self
             .sequences
@@ -216,7 +221,8 @@ impl<'a> Messages<'a> {
         )
     }
 
-    /// Returns the fetch offset of a request, which follows the records that the client's earlier Fetch requests return.
+    /// Returns the fetch offset of a request, which follows the records that the client's earlier
+    /// Fetch requests return.
     fn fetch_offset(&self, request: usize) -> i64 {
         let earlier = self.plan.requests[..request].iter();
         earlier

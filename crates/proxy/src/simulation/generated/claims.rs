@@ -25,7 +25,8 @@ fn every_property_holds_with_a_claim_check() {
         "archived and copied",
         "shutdown",
     ];
-    // The extra seed covers a slow share consumer whose last delivery of a ticket comes with plain records.
+    // The extra seed covers a slow share consumer whose last delivery of a ticket comes with plain
+    // records.
     check_seeds(generate_claims, SEEDS.chain([1_799_152_107]), &outcomes);
 }
 

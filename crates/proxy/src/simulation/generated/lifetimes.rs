@@ -1,4 +1,5 @@
-//! Runs all checks on generated scenarios with long retentions, compaction, families and settings that cannot be read.
+//! Runs all checks on generated scenarios with long retentions, compaction, families and settings
+//! that cannot be read.
 
 use std::ops::Range;
 
@@ -29,7 +30,8 @@ fn every_property_holds_with_long_retentions() {
         "an outliving member offloaded by age",
     ];
     let outcomes = [&MESSAGES.map(|(outcome, _)| outcome)[..], &others].concat();
-    // In the extra seeds, a member that inherits its rule gets a large record before the replica has its families.
+    // In the extra seeds, a member that inherits its rule gets a large record before the replica
+    // has its families.
     let seeds = SEEDS.chain([1_799_176_533, 1_799_176_676]);
     check_seeds(generate_lifetimes, seeds, &outcomes);
 }

@@ -1,7 +1,8 @@
-//! Generates scenarios in which producers offload values, and consumers of all speeds read them next to a plain backlog.
+//! Generates scenarios in which producers offload values, and consumers of all speeds read them
+//! next to a plain backlog.
 //!
-//! The slowest consumer determines the length of a run. Most faults and operations are scheduled near a time at which a client
-//! sends a request.
+//! The slowest consumer determines the length of a run. Most faults and operations are scheduled
+//! near a time at which a client sends a request.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::Random;
@@ -235,7 +236,8 @@ impl Generator {
             .push(ClientPlan::consumer(connects_at, consumer));
     }
 
-    /// Makes the requests for one object fail, while the rest of the store works. Such a failure must not pass for a loss.
+    /// Makes the requests for one object fail, while the rest of the store works. Such a failure
+    /// must not pass for a loss.
     fn add_object_fault(&mut self) {
         let fault = StoreFault {
             kind: self

@@ -1,4 +1,5 @@
-//! Generates small scenarios in which large records meet long retentions, compaction, families and settings that cannot be read.
+//! Generates small scenarios in which large records meet long retentions, compaction, families and
+//! settings that cannot be read.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::Random;
@@ -83,7 +84,8 @@ fn rule(topic: Topic) -> Rule {
     }
 }
 
-/// Returns a fault of DescribeConfigs for both brokers, or none. Most begin before the proxy has read anything.
+/// Returns a fault of DescribeConfigs for both brokers, or none. Most begin before the proxy has
+/// read anything.
 fn faults(random: &mut Random) -> Vec<Fault> {
     let slow = |delay_ms| Some(FaultKind::SlowConfigs { delay_ms });
     let failing = Some(FaultKind::NoConfigs);

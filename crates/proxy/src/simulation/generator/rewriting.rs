@@ -1,5 +1,5 @@
-//! Generates small scenarios in which most batches exceed the limit of a diverting rule. Some batches are also subject to a
-//! codec rule, or go to a topic that recompresses them.
+//! Generates small scenarios in which most batches exceed the limit of a diverting rule. Some
+//! batches are also subject to a codec rule, or go to a topic that recompresses them.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::Random;
@@ -49,8 +49,8 @@ pub(in crate::simulation) fn generate_rewrites(seed: u64) -> Scenario {
     generator.scenario
 }
 
-/// Generates a scenario like [`generate_rewrites`], but with placeholders. Most producers are idempotent and have five requests
-/// in flight.
+/// Generates a scenario like [`generate_rewrites`], but with placeholders. Most producers are
+/// idempotent and have five requests in flight.
 pub(in crate::simulation) fn generate_placeholders(seed: u64) -> Scenario {
     let mut scenario = generate_rewrites(!seed);
     let mut random = Random(seed);
@@ -68,7 +68,8 @@ pub(in crate::simulation) fn generate_placeholders(seed: u64) -> Scenario {
         if rule.action == "divert" {
             rule.action = WITH_PLACEHOLDER;
         }
-        // Use mostly record limits. An idempotent batch cannot be divided, so it would be refused if it exceeded a batch limit.
+        // Use mostly record limits. An idempotent batch cannot be divided, so it would be refused
+        // if it exceeded a batch limit.
         rule.limits.record_bytes = Some(32 * KIB);
         rule.limits.batch_bytes = rule.limits.batch_bytes.filter(|_| random.one_in(3));
     }
@@ -103,8 +104,8 @@ fn rules(random: &mut Random) -> Rules {
 }
 
 impl Generator {
-    /// Makes one of the two brokers fail every batch for a while. The first broker receives the clients' batches, and the
-    /// second receives the diverted copies.
+    /// Makes one of the two brokers fail every batch for a while. The first broker receives the
+    /// clients' batches, and the second receives the diverted copies.
     fn add_errors(&mut self) {
         let from = START + self.time(0, 40);
         let fault = Fault {
@@ -114,7 +115,8 @@ impl Generator {
         };
         self.scenario.faults.push(fault);
     }
-    /// Adds a client that pipelines all its requests. Their total duration may exceed the timeout of a single request.
+    /// Adds a client that pipelines all its requests. Their total duration may exceed the timeout
+    /// of a single request.
     fn add_rewritten_client(&mut self) {
         let mut client = self.client(0);
         let random = &mut self.random;

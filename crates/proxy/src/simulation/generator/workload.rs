@@ -6,9 +6,11 @@ use sizegate_test_support::Random;
 use crate::simulation::records::MIN_VALUE_BYTES;
 use crate::simulation::scenario::{BatchPlan, PARTITIONS, RequestPlan, TOPICS};
 
-/// The approximate maximum number of records in a request, which limits the wall-clock time of a run.
+/// The approximate maximum number of records in a request, which limits the wall-clock time of a
+/// run.
 const MAX_RECORDS: usize = 500;
-/// The maximum size of a request that is compressed with gzip, which limits the wall-clock time of a run.
+/// The maximum size of a request that is compressed with gzip, which limits the wall-clock time of
+/// a run.
 const MAX_GZIP_BYTES: usize = 1_000_000;
 
 /// The properties that the requests of similar clients share.

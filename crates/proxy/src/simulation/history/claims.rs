@@ -39,7 +39,8 @@ impl fmt::Display for Position {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::simulation) struct ClaimHistory {
-    /// The tickets that clients' requests have brought to a broker, whether or not they were stored.
+    /// The tickets that clients' requests have brought to a broker, whether or not they were
+    /// stored.
     pub forwarded: Vec<ForwardedTicket>,
     /// The path of each stored ticket's object.
     pub tickets: BTreeMap<Position, String>,
@@ -48,8 +49,8 @@ pub(in crate::simulation) struct ClaimHistory {
     /// The start of each GET and HEAD request, whatever its outcome.
     pub reads: Vec<Time>,
     pub damages: Vec<DamagedObject>,
-    /// The records that have a copy in their fallback topic, each with the time at which the proxy could first know that:
-    /// a broker acknowledged the copy, or returned it to the proxy.
+    /// The records that have a copy in their fallback topic, each with the time at which the proxy
+    /// could first know that: a broker acknowledged the copy, or returned it to the proxy.
     pub fallbacks: BTreeMap<Position, Time>,
     /// The consumers' requests for records, by attempt.
     pub polls: BTreeMap<usize, Poll>,
@@ -93,11 +94,13 @@ pub(in crate::simulation) struct DamagedObject {
 pub(in crate::simulation) struct Poll {
     /// The time since the connection's previous response, or 0 for its first request.
     pub absence_ms: u64,
-    /// For Fetch, the offset that was requested from each partition, and that partition's end at the time.
+    /// For Fetch, the offset that was requested from each partition, and that partition's end at
+    /// the time.
     pub wanted: Vec<(Position, i64)>,
     /// The time at which the broker responded.
     pub released_at: Time,
-    /// The offsets that the consumer has moved past or must acknowledge, in the order of the response.
+    /// The offsets that the consumer has moved past or must acknowledge, in the order of the
+    /// response.
     pub receipts: Vec<(Position, Receipt)>,
 }
 

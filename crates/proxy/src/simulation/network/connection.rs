@@ -1,11 +1,15 @@
 //! Simulates one TCP connection as it behaves on Linux.
 //!
-//! * Both buffers of a socket are bounded, and a sender stops while its peer's receive buffer is full.
-//! * A close arrives after all bytes that were written before it. A reset discards unsent bytes, but not received ones.
+//! * Both buffers of a socket are bounded, and a sender stops while its peer's receive buffer is
+//!   full.
+//! * A close arrives after all bytes that were written before it. A reset discards unsent bytes,
+//!   but not received ones.
 //! * Closing a socket with unread bytes, or sending to a closed socket, resets the connection.
-//! * A connection that is cut delivers nothing, and fails only after the keepalive or retransmission timeout.
+//! * A connection that is cut delivers nothing, and fails only after the keepalive or
+//!   retransmission timeout.
 //!
-//! One task per direction repeatedly takes a window of data, waits for the path's delay, and delivers the data.
+//! One task per direction repeatedly takes a window of data, waits for the path's delay, and
+//! delivers the data.
 
 mod endpoint;
 
@@ -39,14 +43,16 @@ pub(in crate::simulation) struct Host {
 }
 
 impl Host {
-    /// The host of a client or a broker. Kafka requests 100 KiB socket buffers, and Linux doubles that size.
+    /// The host of a client or a broker. Kafka requests 100 KiB socket buffers, and Linux doubles
+    /// that size.
     pub(in crate::simulation) const PEER: Self = Self {
         is_proxy: false,
         receive_bytes: 200 * KIB,
         send_bytes: 200 * KIB,
     };
 
-    /// Returns the proxy's host. If `limits` is `None`, the buffers have sizes that are typical of Linux's autotuning.
+    /// Returns the proxy's host. If `limits` is `None`, the buffers have sizes that are typical of
+    /// Linux's autotuning.
     pub(super) fn proxy(limits: Option<BufferLimits>) -> Self {
         Self {
             is_proxy: true,
@@ -351,7 +357,8 @@ impl Connection {
         end.map(read).unwrap_or_default()
     }
 
-    /// Returns the bytes in the buffers of the proxy's socket. A closed socket keeps the bytes that it has yet to send.
+    /// Returns the bytes in the buffers of the proxy's socket. A closed socket keeps the bytes that
+    /// it has yet to send.
     pub(in crate::simulation) fn proxy_socket_bytes(&self) -> usize {
         self.proxy_end(|end| end.unread.len() + end.unsent_bytes())
     }

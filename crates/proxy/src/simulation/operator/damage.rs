@@ -1,4 +1,5 @@
-//! Erases values as `claim erase` does, and makes the store lose or corrupt objects. No marker is ever damaged.
+//! Erases values as `claim erase` does, and makes the store lose or corrupt objects. No marker is
+//! ever damaged.
 
 use std::sync::Arc;
 
@@ -64,8 +65,9 @@ pub(in crate::simulation) async fn inflict(
     world.history.lock().claims.damages[index].period = started_at..=world.now();
 }
 
-/// Returns whether there are tickets, and their topics have markers. Without a marker, the loss of a topic's last object looks
-/// like an unmounted store, for which consumers wait until the operator acts.
+/// Returns whether there are tickets, and their topics have markers. Without a marker, the loss of
+/// a topic's last object looks like an unmounted store, for which consumers wait until the operator
+/// acts.
 fn is_ready(claims: &ClaimHistory) -> bool {
     let has_marker = |position: &Position| {
         let marker = format!("/{}/=topic", position.partition.0);

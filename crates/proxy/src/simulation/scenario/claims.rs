@@ -1,4 +1,5 @@
-//! Describes the claim check's part of a scenario: the store and its faults, the damage to objects, and the consumers.
+//! Describes the claim check's part of a scenario: the store and its faults, the damage to objects,
+//! and the consumers.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -55,8 +56,8 @@ impl ClaimPlan {
         }
     }
 
-    /// Returns the time by which every client must have finished. It allows for the last absence, and then for several
-    /// request timeouts and locks.
+    /// Returns the time by which every client must have finished. It allows for the last absence,
+    /// and then for several request timeouts and locks.
     pub(in crate::simulation) const fn deadline(&self) -> Time {
         self.calm_at + MAX_ABSENCE_MS + 240_000
     }
@@ -80,7 +81,8 @@ impl fmt::Display for ClaimPlan {
 pub(in crate::simulation) struct StoreFault {
     pub kind: StoreFaultKind,
     pub period: RangeInclusive<Time>,
-    /// Limits the fault to one object: the index of its ticket among those that are stored, modulo their number.
+    /// Limits the fault to one object: the index of its ticket among those that are stored, modulo
+    /// their number.
     pub ticket: Option<usize>,
 }
 
@@ -132,9 +134,11 @@ pub(in crate::simulation) struct ConsumerPlan {
     pub protocol: Protocol,
     /// The limit for a whole response.
     pub max_bytes: usize,
-    /// The times for which the consumer is away after a response with records. It uses them in turn.
+    /// The times for which the consumer is away after a response with records. It uses them in
+    /// turn.
     pub absences_ms: Vec<u64>,
-    /// The number of responses with records after which the consumer opens a new connection, until the run is calm.
+    /// The number of responses with records after which the consumer opens a new connection, until
+    /// the run is calm.
     pub reconnects_after: Option<usize>,
 }
 
@@ -148,7 +152,8 @@ pub(in crate::simulation) enum Protocol {
     ShareFetch {
         group: usize,
         max_records: usize,
-        /// Whether the consumer sends ShareAcknowledge, instead of acknowledging in its next ShareFetch.
+        /// Whether the consumer sends ShareAcknowledge, instead of acknowledging in its next
+        /// ShareFetch.
         acknowledges_separately: bool,
     },
 }

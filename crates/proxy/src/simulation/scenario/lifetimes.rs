@@ -1,4 +1,5 @@
-//! Describes how long a scenario's topics keep their records, their family, and whether there is a reference store.
+//! Describes how long a scenario's topics keep their records, their family, and whether there is a
+//! reference store.
 
 use std::fmt;
 
@@ -32,7 +33,8 @@ const OBJECT_DAYS: i64 = 16;
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::simulation) struct LifetimePlan {
-    /// The topics that depart from Kafka's defaults. They exist even if the scenario would not have them otherwise.
+    /// The topics that depart from Kafka's defaults. They exist even if the scenario would not have
+    /// them otherwise.
     pub topics: Vec<(Topic, TopicSettings)>,
     pub family: Option<FamilyPlan>,
     pub has_reference_store: bool,

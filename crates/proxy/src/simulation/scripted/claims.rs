@@ -1,4 +1,5 @@
-//! Builds the scenarios with a claim check. Their producers have finished before their consumers connect.
+//! Builds the scenarios with a claim check. Their producers have finished before their consumers
+//! connect.
 
 mod absences;
 mod damaged_values;
@@ -70,7 +71,8 @@ fn with_backlog(claims: ClaimPlan, values: usize, consumer: ConsumerPlan) -> Sce
     }
 }
 
-/// Returns the time and the content with which a client has received each offset of the offloaded topic.
+/// Returns the time and the content with which a client has received each offset of the offloaded
+/// topic.
 fn offloaded_receipts(history: &History, client: usize) -> Vec<(Time, Receipt)> {
     let polls = history
         .claims

@@ -1,8 +1,10 @@
-//! Tests each reason for closing a blocked connection, and the cases in which the connection must stay open.
+//! Tests each reason for closing a blocked connection, and the cases in which the connection must
+//! stay open.
 
 use super::*;
 
-/// Returns the time at which the proxy closed a client's first connection to its leader, and the reason.
+/// Returns the time at which the proxy closed a client's first connection to its leader, and the
+/// reason.
 fn first_close(history: &History, client: usize) -> (Time, &'static str) {
     let mut sessions = history.sessions.iter();
     let session = sessions.find(|session| session.client == client && session.broker.is_some());
@@ -11,8 +13,8 @@ fn first_close(history: &History, client: usize) -> (Time, &'static str) {
         .unwrap()
 }
 
-/// Returns a scenario in which `client` competes for memory with other clients. The memory limit is 64 MiB, and the other
-/// clients upload slowly for about a minute.
+/// Returns a scenario in which `client` competes for memory with other clients. The memory limit is
+/// 64 MiB, and the other clients upload slowly for about a minute.
 fn contended(client: ClientPlan) -> Scenario {
     contended_from(START + 1500, client)
 }
@@ -62,7 +64,8 @@ fn a_request_whose_client_gave_up_while_it_waited_for_memory_is_not_forwarded() 
     let uploading = with_link(85_000, client(START, 1, produce(1_000_000, 4)));
     let impatient = ClientPlan {
         habit: Habit::GiveUp { timeout_ms: 1000 },
-        // The request must fit into the proxy's receive buffer. Otherwise, the close that follows it would not arrive.
+        // The request must fit into the proxy's receive buffer. Otherwise, the close that follows
+        // it would not arrive.
         ..client(START + 2000, 1, produce(280_000, 4))
     };
     let mut scenario = with_rule("reject", sidecar(30, uploading, impatient));
@@ -88,8 +91,8 @@ fn a_request_whose_client_gave_up_while_it_waited_to_be_diverted_is_not_forwarde
         habit: Habit::GiveUp { timeout_ms: 1000 },
         ..client(START + 500, 1, request.clone())
     };
-    // Five diversions hold memory while they wait for slow brokers. The remaining memory is enough to buffer the impatient
-    // client's request, but not to divert it.
+    // Five diversions hold memory while they wait for slow brokers. The remaining memory is enough
+    // to buffer the impatient client's request, but not to divert it.
     let mut scenario = with_rule("divert", sidecar(5, client(START, 1, request), impatient));
     scenario.memory_limit_mib = Some(64);
     scenario.faults.extend((0..2).map(|broker| Fault {

@@ -59,7 +59,8 @@ fn the_documented_number_of_stopped_consumers_fits_with_every_slot_taken_and_mor
     assert!(closed(&stopped_consumers(200, 20)) > 0);
 }
 
-/// Returns a run in which a consumer of brokers 2 ms away reads a backlog for a second, and then stops.
+/// Returns a run in which a consumer of brokers 2 ms away reads a backlog for a second, and then
+/// stops.
 fn near_consumer(bytes_per_second: usize) -> History {
     let fetch = RequestPlan::Fetch {
         max_bytes: 8_000_000,

@@ -3,7 +3,8 @@
 use super::*;
 use crate::simulation::scenario::Operation;
 
-/// Runs a scenario with a restart of the proxy at time `at`. Returns the history and the duration of the drain.
+/// Runs a scenario with a restart of the proxy at time `at`. Returns the history and the duration
+/// of the drain.
 #[track_caller]
 fn restarted(at: Time, mut scenario: Scenario) -> (History, u64) {
     let restart = Operation::Restart {
@@ -56,7 +57,8 @@ fn a_drain_forwards_the_first_requests_of_a_producer_without_acks_that_await_the
         acks: Acks::None,
         ..client(START, 10, produce(16_000, 1))
     };
-    // The fault keeps the control plane from reaching the broker, so the proxy has yet to learn whether a login is required.
+    // The fault keeps the control plane from reaching the broker, so the proxy has yet to learn
+    // whether a login is required.
     let scenario = with_fault(FaultKind::Refuse, 0..=START - 200, alone(producer));
     for at in START + 1..START + 5 {
         assert_eq!(

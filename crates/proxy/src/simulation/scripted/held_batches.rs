@@ -1,5 +1,5 @@
-//! Tests a new idempotent producer whose first batch the broker fails while later ones wait in the proxy. The broker has
-//! recovered when their wait ends, and would accept any sequence number.
+//! Tests a new idempotent producer whose first batch the broker fails while later ones wait in the
+//! proxy. The broker has recovered when their wait ends, and would accept any sequence number.
 
 use sizegate_protocol::error_code::NOT_ENOUGH_REPLICAS;
 
@@ -33,7 +33,8 @@ fn producer(requests: impl IntoIterator<Item = RequestPlan>) -> ClientPlan {
     }
 }
 
-/// Returns a scenario in which the producer's broker fails every batch at first, and a copy takes two seconds.
+/// Returns a scenario in which the producer's broker fails every batch at first, and a copy takes
+/// two seconds.
 fn outage(producer: ClientPlan) -> Scenario {
     let scenario = with_rule(WITH_PLACEHOLDER, alone(producer));
     let mut scenario = with_fault(FaultKind::Errors, START..=START + 300, scenario);
@@ -123,8 +124,9 @@ fn a_batch_that_cannot_join_the_queue_yet_is_held() {
     assert_eq!((stored(&history, 0), held(&history)), (vec![0, 2], vec![2]));
 }
 
-/// Returns a producer whose last batch is written before the error reaches it, and stays unread until the copy is written. The
-/// batch follows a request that cannot join the queue, and one that takes several reads.
+/// Returns a producer whose last batch is written before the error reaches it, and stays unread
+/// until the copy is written. The batch follows a request that cannot join the queue, and one that
+/// takes several reads.
 fn with_unread(copied: RequestPlan) -> ClientPlan {
     let mut large = produce(330_000, 1).batches().to_vec();
     large[0].partition = 2;
@@ -178,7 +180,8 @@ fn batches_without_sequence_numbers_are_not_held() {
 
 #[test]
 fn the_check_notices_a_waiting_batch_that_was_forwarded_after_the_error() {
-    // The proxy holds no batch without sequence numbers, so this run looks as if it had failed to hold one.
+    // The proxy holds no batch without sequence numbers, so this run looks as if it had failed to
+    // hold one.
     let mut scenario = outage(ClientPlan {
         acks: Acks::All,
         ..producer([small(0), oversized(0)])

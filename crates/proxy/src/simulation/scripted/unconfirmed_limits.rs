@@ -1,4 +1,5 @@
-//! Tests diverting from a batch with a record above the topic's own limit, while that limit cannot be confirmed.
+//! Tests diverting from a batch with a record above the topic's own limit, while that limit cannot
+//! be confirmed.
 
 use sizegate_protocol::vocabulary::Codec;
 
@@ -13,8 +14,8 @@ use crate::simulation::time::{NEVER, Time};
 /// Twice the default `cluster.admin.refresh_interval`.
 const TWO_INTERVALS_MS: u64 = 60_000;
 
-/// Returns a scenario in which the limits are read only at the start. At the time `at`, a producer sends 121 records to a
-/// topic that accepts 64 KiB, of which one has 90 kB.
+/// Returns a scenario in which the limits are read only at the start. At the time `at`, a producer
+/// sends 121 records to a topic that accepts 64 KiB, of which one has 90 kB.
 fn unconfirmed(codec: Codec, at: Time) -> Scenario {
     let mut values = vec![1000; 120];
     values.insert(100, 90_000);

@@ -1,8 +1,8 @@
 //! Makes the order in which the proxy's tasks wake up reproducible.
 //!
-//! Tokio's `watch` channel wakes its receivers in a random order, and stable Tokio cannot seed that generator. The sessions that
-//! wait for the same value are such receivers. Their wake-ups are therefore collected, and passed on in the order in which their
-//! tasks were created.
+//! Tokio's `watch` channel wakes its receivers in a random order, and stable Tokio cannot seed that
+//! generator. The sessions that wait for the same value are such receivers. Their wake-ups are
+//! therefore collected, and passed on in the order in which their tasks were created.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! Tests an idempotent producer whose first batch the broker fails while later ones wait for an upload.
+//! Tests an idempotent producer whose first batch the broker fails while later ones wait for an
+//! upload.
 
 use kafka_protocol::messages::ProduceRequest;
 use tokio_util::sync::CancellationToken;
@@ -8,7 +9,8 @@ use super::*;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const NOT_ENOUGH_REPLICAS: i16 = 19;
 
-/// Starts a proxy whose broker answers the first Produce request with `error_code`, once the returned token is cancelled.
+/// Starts a proxy whose broker answers the first Produce request with `error_code`, once the
+/// returned token is cancelled.
 fn failing_once(error_code: i16) -> (Setting, CancellationToken) {
     let fails = CancellationToken::new();
     let requests = AtomicU64::new(0);
@@ -26,7 +28,8 @@ fn failing_once(error_code: i16) -> (Setting, CancellationToken) {
 }
 
 impl Setting {
-    /// Returns a batch with one value of `bytes`. If it is offloaded, the store identifies it by its sequence number.
+    /// Returns a batch with one value of `bytes`. If it is offloaded, the store identifies it by
+    /// its sequence number.
     fn sequenced(&self, partition: i32, sequence: u8, bytes: usize) -> Part {
         let records = batch([Record::value(vec![sequence; bytes])]);
         let records = records.producer(7, 0, sequence.into()).build();

@@ -1,5 +1,6 @@
-//! Tests streamed Produce requests with adverse input. Requests must be charged to the budget, counted, and answered in
-//! order. The bytes of an abandoned request must never reach another connection.
+//! Tests streamed Produce requests with adverse input. Requests must be charged to the budget,
+//! counted, and answered in order. The bytes of an abandoned request must never reach another
+//! connection.
 
 use std::time::Duration;
 
@@ -23,15 +24,16 @@ fn send_in_pieces(connection: &mut Connection, mut bytes: &[u8], random: &mut Ra
     }
 }
 
-/// Covers a request that is almost complete by the time its headers have arrived, so that the rest is not worth streaming.
+/// Covers a request that is almost complete by the time its headers have arrived, so that the rest
+/// is not worth streaming.
 #[test]
 fn a_nearly_complete_request_is_buffered_and_charged_to_the_memory_budget() {
     let broker = broker();
     let proxy = Inside::start(&broker, &[], "");
     let frame = large(&broker, 9, 1, 66_000);
     let mut connection = proxy.connect();
-    // Splicing requires at least 64 KiB of remaining bytes. More than that remains after the first piece, and less after
-    // the second. Each piece is small enough to arrive in one read.
+    // Splicing requires at least 64 KiB of remaining bytes. More than that remains after the first
+    // piece, and less after the second. Each piece is small enough to arrive in one read.
     for piece in [&frame[..15], &frame[15..900], &frame[900..frame.len() - 1]] {
         connection.send_bytes(piece);
         std::thread::sleep(Duration::from_millis(100));
@@ -48,7 +50,8 @@ fn a_nearly_complete_request_is_buffered_and_charged_to_the_memory_budget() {
 struct Case {
     frame: Vec<u8>,
     version: i16,
-    /// The expected error codes of the partitions, sorted. `None` if the request is not a Produce request.
+    /// The expected error codes of the partitions, sorted. `None` if the request is not a Produce
+    /// request.
     codes: Option<Vec<i16>>,
     wants_response: bool,
     /// The topic and wire size of each batch that must be forwarded.
@@ -59,8 +62,8 @@ struct Case {
 const RULES: &str = "rules: [{name: r, topics: [other], limits: {batch_bytes: 300000}}]";
 const TIGHT: u64 = 100_000;
 
-/// Returns a random Metadata or Produce request. A Produce request is small or large, and each of its batches either passes,
-/// exceeds a rule's limit, or exceeds its topic's own limit.
+/// Returns a random Metadata or Produce request. A Produce request is small or large, and each of
+/// its batches either passes, exceeds a rule's limit, or exceeds its topic's own limit.
 fn case(broker: &Broker, nth: i32, random: &mut Random) -> Case {
     let version = random.choose(&[3, 7, 8, 9, 12, 13]);
     let batches: Vec<(&'static str, usize)> = match random.index(9) {
@@ -97,7 +100,8 @@ fn case(broker: &Broker, nth: i32, random: &mut Random) -> Case {
         _ => false,
     };
     let (refused, forwarded): (Vec<_>, Vec<_>) = batches.iter().copied().partition(is_refused);
-    // Only requests without a refused batch use `acks=0`, so that every refusal appears in a response.
+    // Only requests without a refused batch use `acks=0`, so that every refusal appears in a
+    // response.
     let wants_response = !refused.is_empty() || !random.one_in(4);
     let parts: Vec<Part> = batches
         .iter()
@@ -158,8 +162,8 @@ fn requests_of_every_kind_in_turn_are_answered_in_order_and_counted_exactly() {
     }
 }
 
-/// Asserts that fully accepted requests reached the broker unchanged. For a partly refused request, only the accepted
-/// batches may have reached the broker.
+/// Asserts that fully accepted requests reached the broker unchanged. For a partly refused request,
+/// only the accepted batches may have reached the broker.
 fn assert_received(broker: &Broker, cases: &[Case]) {
     let expected: Vec<(usize, &Case)> = cases
         .iter()
@@ -228,7 +232,8 @@ fn assert_counted(proxy: &Inside, cases: &[Case]) {
     proxy.wait_for_metric("proxy_seconds_count", &of_produce, produced);
 }
 
-/// Covers the metrics that `requests_of_every_kind_in_turn_are_answered_in_order_and_counted_exactly` does not check.
+/// Covers the metrics that
+/// `requests_of_every_kind_in_turn_are_answered_in_order_and_counted_exactly` does not check.
 #[test]
 fn streamed_requests_are_counted_by_proof_and_codec() {
     let broker = broker();
@@ -253,8 +258,8 @@ fn streamed_requests_are_counted_by_proof_and_codec() {
     assert_eq!(proxy.metric("client_connections_total", &[]), 1.0);
 }
 
-/// Starts a broker that stops reading a connection after a small Produce request. The broker closes that connection when
-/// `resume` is cancelled.
+/// Starts a broker that stops reading a connection after a small Produce request. The broker closes
+/// that connection when `resume` is cancelled.
 fn closing(resume: &CancellationToken) -> Broker {
     let resume = resume.clone();
     Broker::start(&topics(), move |request: &Request, cluster| {
@@ -264,8 +269,8 @@ fn closing(resume: &CancellationToken) -> Broker {
     })
 }
 
-/// Covers a broker that stops reading and later closes the connection. By then, bytes have accumulated in the proxy's
-/// sockets and pipes.
+/// Covers a broker that stops reading and later closes the connection. By then, bytes have
+/// accumulated in the proxy's sockets and pipes.
 #[test]
 fn an_abandoned_produce_request_does_not_leak_into_other_connections() {
     let resume = CancellationToken::new();

@@ -1,5 +1,6 @@
-//! Tests batches with mixed record sizes, in a request that also has another partition. A refusal must write nothing and
-//! describe the client's original batch. The dry run, observe mode and `explain` must predict the enforced outcome.
+//! Tests batches with mixed record sizes, in a request that also has another partition. A refusal
+//! must write nothing and describe the client's original batch. The dry run, observe mode and
+//! `explain` must predict the enforced outcome.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ const REFUSED: Outcome = Outcome::Refused(Party::Sizegate);
 /// A second topic in each request, whose batch is always within the limits.
 const BYSTANDER: &str = "bystander";
 
-/// A batch that mixes large and small records. The two cases are identical except for their records.
+/// A batch that mixes large and small records. The two cases are identical except for their
+/// records.
 struct Mixed {
     large: Case,
     small: Case,
@@ -129,7 +131,8 @@ impl Mixed {
         };
         assert_eq!(dry, by_sizegate, "the dry run is wrong: {context}");
         self.check_explain(&setup, outcome, &context);
-        // Observe mode is checked only for diverting rules, because it merely estimates the result of offloading.
+        // Observe mode is checked only for diverting rules, because it merely estimates the result
+        // of offloading.
         if case.config["rules"]
             .as_array()
             .unwrap()
@@ -173,12 +176,14 @@ impl Mixed {
         }
     }
 
-    /// Asks `explain` about the large and the small records separately, because it accepts only one record size. If both
-    /// answers are certain, asserts that they are consistent with the outcome of the mixed batch.
+    /// Asks `explain` about the large and the small records separately, because it accepts only one
+    /// record size. If both answers are certain, asserts that they are consistent with the outcome
+    /// of the mixed batch.
     fn check_explain(&self, setup: &Setup, outcome: Outcome, context: &str) {
         let answers = [&self.large, &self.small].map(|case| case.explain(setup));
-        // Skip cases near the batch limit, because a record's compressed size differs slightly between batches. Also skip ratio
-        // limits, because a mixed batch's ratio is between those of its parts.
+        // Skip cases near the batch limit, because a record's compressed size differs slightly
+        // between batches. Also skip ratio limits, because a mixed batch's ratio is between those
+        // of its parts.
         let is_borderline = |check: &Check| {
             check.what == "gate batch"
                 && check

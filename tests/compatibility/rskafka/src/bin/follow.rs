@@ -1,7 +1,8 @@
-//! Follows partition 0 of each topic from its beginning, with one default consumer per topic, until it is stopped.
+//! Follows partition 0 of each topic from its beginning, with one default consumer per topic, until
+//! it is stopped.
 //!
-//! Arguments: `bootstrap= topics=a,b:read_committed`. An isolation level is ignored, because rskafka has no such setting. The
-//! client prints one JSON line for each record.
+//! Arguments: `bootstrap= topics=a,b:read_committed`. An isolation level is ignored, because
+//! rskafka has no such setting. The client prints one JSON line for each record.
 
 use std::collections::HashMap;
 use std::error::Error;

@@ -1,4 +1,5 @@
-//! Tests brokers that change their addresses, and a broker that keeps answering with stale metadata.
+//! Tests brokers that change their addresses, and a broker that keeps answering with stale
+//! metadata.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -45,7 +46,8 @@ fn slow_broker(token: &CancellationToken) -> Broker {
     })
 }
 
-/// Sends a Produce request to broker 1 at `old`, and then lets brokers 1 and 2 swap their addresses.
+/// Sends a Produce request to broker 1 at `old`, and then lets brokers 1 and 2 swap their
+/// addresses.
 fn swap_during_a_request(old: &Broker, new: &Broker) -> (Sizegate, Connection) {
     list(&[old, new], &[old, new]);
     let sizegate = proxy(&old.bootstrap(), RARELY);
@@ -113,8 +115,8 @@ fn nothing_closes_if_the_cluster_tells_each_client_another_host_of_the_same_brok
     );
 }
 
-/// Starts a broker that follows the controller until the flag is set. From then on it names itself, broker 3, as the leader of
-/// every partition, and refuses every write.
+/// Starts a broker that follows the controller until the flag is set. From then on it names itself,
+/// broker 3, as the leader of every partition, and refuses every write.
 fn isolated_broker() -> (Broker, Arc<AtomicBool>) {
     let is_isolated = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_isolated);

@@ -1,4 +1,5 @@
-//! Tests the rule for moves where the evidence is unusual: the same addresses, no login, two listeners or unstable ids.
+//! Tests the rule for moves where the evidence is unusual: the same addresses, no login, two
+//! listeners or unstable ids.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
@@ -18,7 +19,8 @@ use super::{OFTEN, RARELY, disconnect, start, warns};
 /// and the minute between two moves to a rebuilt cluster.
 const MAX_REACTION_TIME: Duration = Duration::from_mins(1);
 
-/// Logs in and returns the connection with its cluster's id, or `None` if the connection is closed after the login.
+/// Logs in and returns the connection with its cluster's id, or `None` if the connection is closed
+/// after the login.
 fn log_in(address: &str) -> Option<(Connection, String)> {
     let mut connection = Connection::open(address);
     connection.send(&ApiVersionsRequest::default(), 0);
@@ -28,14 +30,16 @@ fn log_in(address: &str) -> Option<(Connection, String)> {
     Some((connection, id))
 }
 
-/// Waits for this many failed logins in all. After five at one address, the replica sends no further one there for five minutes.
+/// Waits for this many failed logins in all. After five at one address, the replica sends no
+/// further one there for five minutes.
 fn wait_for_failed_logins(site: &Site, count: usize) {
     eventually(MAX_REACTION_TIME, &format!("{count} failed logins"), || {
         (site.failed_logins.load(SeqCst) >= count).then_some(())
     });
 }
 
-/// Starts two clusters that require a login, and a replica that has none. Also returns a client of broker 1 in cluster `a`.
+/// Starts two clusters that require a login, and a replica that has none. Also returns a client of
+/// broker 1 in cluster `a`.
 fn start_without_login() -> (Site, Site, Name, Sizegate, Connection) {
     let a = Site::start_with("a", true);
     let b = Site::start_with("b", true);
@@ -79,8 +83,8 @@ fn a_rebuilt_cluster_is_followed_at_once_without_a_login() {
 #[test]
 fn without_a_login_a_busy_replica_stays_and_an_idle_one_follows_and_no_further_login_fails() {
     let (a, b, name, sizegate, mut client) = start_without_login();
-    // The broker's own address has five attempts too, which the replica makes if the name is slow or down. An outage of the name
-    // starts its count again.
+    // The broker's own address has five attempts too, which the replica makes if the name is slow
+    // or down. An outage of the name starts its count again.
     name.remove();
     wait_for_failed_logins(&a, 10);
     name.point_at(&a.broker.bootstrap());

@@ -1,4 +1,5 @@
-//! Provides a scripted cluster with a diverting and an offloading topic, and the raw clients that use it.
+//! Provides a scripted cluster with a diverting and an offloading topic, and the raw clients that
+//! use it.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::SeqCst;
@@ -76,8 +77,8 @@ impl Site {
         });
     }
 
-    /// Asserts that the cluster has the records, copies and tickets of exactly this many calls of [`produce`], and that each
-    /// ticket names this cluster.
+    /// Asserts that the cluster has the records, copies and tickets of exactly this many calls of
+    /// [`produce`], and that each ticket names this cluster.
     #[track_caller]
     pub(super) fn assert_has_rounds(&self, rounds: usize) {
         let requests = self.broker.received_with_key(ApiKey::Produce);
@@ -95,7 +96,8 @@ impl Site {
     }
 }
 
-/// Starts a replica that diverts on `logs` and offloads on `scans`. `admin` is a line of the `cluster` section.
+/// Starts a replica that diverts on `logs` and offloads on `scans`. `admin` is a line of the
+/// `cluster` section.
 pub(super) fn proxy(bootstrap: &str, admin: &str) -> Sizegate {
     let yaml = format!(
         "claim_check: {{store: 'file://{}', keys: [{{id: k1, secret: 'a secret of thirty-two bytes, yes'}}]}}\n\

@@ -1,5 +1,5 @@
-//! Tests `sizegate check --cluster` against real brokers: each finding names a misconfiguration, its reason and its
-//! fix, and the suggested commands work.
+//! Tests `sizegate check --cluster` against real brokers: each finding names a misconfiguration,
+//! its reason and its fix, and the suggested commands work.
 
 mod causes;
 mod many_topics;
@@ -39,7 +39,8 @@ fn findings(ran: &CommandOutput) -> Vec<Value> {
         .clone()
 }
 
-/// Returns the findings of the kind `rule` that name `topic`. If `topic` is empty, returns those that name no topic.
+/// Returns the findings of the kind `rule` that name `topic`. If `topic` is empty, returns those
+/// that name no topic.
 fn of<'a>(findings: &'a [Value], rule: &str, topic: &str) -> Vec<&'a Value> {
     let about = |finding: &&Value| {
         let topics = finding["topics"].as_array().unwrap();
@@ -112,8 +113,9 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     create("payments.DLT", &[]);
     let config = "families: {members: [{main: orders, retry: ['{main}-retry-*'], dead_letter: [orders-dlt], \
                   writer_max_request_size: none}]}";
-    // With the default `writer_max_request_size`, the dead-letter producer limits each record's uncompressed size.
-    // `check` therefore warns about that producer's limit, and omits its warning about uncompressed dead letters.
+    // With the default `writer_max_request_size`, the dead-letter producer limits each record's
+    // uncompressed size. `check` therefore warns about that producer's limit, and omits its warning
+    // about uncompressed dead letters.
     let of_writers = config.replace(", writer_max_request_size: none", "");
     let found = findings(&check(
         &kafka,
@@ -169,7 +171,8 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         "{small}"
     );
 
-    // The fix contains only the command, so it can be pasted unchanged. Further advice is in `also`.
+    // The fix contains only the command, so it can be pasted unchanged. Further advice is in
+    // `also`.
     assert!(
         small["fix"].as_str().unwrap().ends_with("=1048588"),
         "{small}"
@@ -221,7 +224,8 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
         value(codec, "orders-retry-0", "compression.type")["value"],
         "zstd"
     );
-    // `check` warns that a compressed record may fit the main topic, but be too large as an uncompressed dead letter.
+    // `check` warns that a compressed record may fit the main topic, but be too large as an
+    // uncompressed dead letter.
     let uncompressed = only(&sizes, "family_uncompressed", "orders-dlt");
     assert!(
         uncompressed["why"]
@@ -322,11 +326,13 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
     check_finds_limits_on_internal_topics_and_its_fix_lifts_them(&kafka);
 }
 
-/// Applies all suggested commands in rounds, until none remains. No round may revert an earlier fix.
+/// Applies all suggested commands in rounds, until none remains. No round may revert an earlier
+/// fix.
 #[test]
 fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
     let kafka = Kafka::start("4.3.0", KafkaOptions::default());
-    // The broker's default limit, which topics inherit, is smaller than the batches that clients build.
+    // The broker's default limit, which topics inherit, is smaller than the batches that clients
+    // build.
     kafka.alter_broker_config("", &[("message.max.bytes", Some("600000"))]);
     for (topic, configs) in [
         ("plain", &[][..]),
@@ -350,7 +356,8 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
         kafka.create_topic(topic, 1, 1, configs);
     }
     let mut config = "families: {members: [{main: bills, dead_letter: [bills-dlt], writer_max_request_size: none}]}".to_owned();
-    // Every change applied so far: the topic and config key, and the new value (`None` if the override was deleted).
+    // Every change applied so far: the topic and config key, and the new value (`None` if the
+    // override was deleted).
     let mut given: Vec<(String, Option<String>)> = Vec::new();
     for round in 0.. {
         let found = findings(&check(&kafka, &config, &["--output", "json"]));
@@ -367,7 +374,8 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
         }
         let commands: Vec<&str> = found
             .iter()
-            // Skip `override_above_broker`, because its fix is meant only for an override that was set by mistake.
+            // Skip `override_above_broker`, because its fix is meant only for an override that was
+            // set by mistake.
             .filter(|finding| finding["rule"] != "override_above_broker")
             .filter_map(|finding| Some(&fix(finding)[fix(finding).find("kafka-configs.sh")?..]))
             .flat_map(|commands| commands.split(" && "))
@@ -425,8 +433,8 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
                     value.as_ref().and_then(|value| value.parse::<u64>().ok())
                 };
                 for (_, earlier) in earlier {
-                    // A later fix may repeat or raise a value, but never lower it. Raising a main topic's limit can
-                    // require raising its members' limits again.
+                    // A later fix may repeat or raise a value, but never lower it. Raising a main
+                    // topic's limit can require raising its members' limits again.
                     let value = value.map(str::to_owned);
                     assert!(
                         *earlier == value || number(earlier) < number(&value) && earlier.is_some(),
@@ -440,8 +448,9 @@ fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
     }
 }
 
-/// Asserts that `check` reports limits that affect internal topics, whether they come from `limits` or from a rule.
-/// Also asserts that a refused record is accepted once the suggested fix is applied.
+/// Asserts that `check` reports limits that affect internal topics, whether they come from `limits`
+/// or from a rule. Also asserts that a refused record is accepted once the suggested fix is
+/// applied.
 fn check_finds_limits_on_internal_topics_and_its_fix_lifts_them(kafka: &Kafka) {
     const KEPT: [&str; 6] = [
         "_schemas",
@@ -588,7 +597,8 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
         .property("fetch.max.bytes", "700000");
     let kafka = Kafka::start("4.3.0", options);
     kafka.topic("plain", 1, &[]);
-    // `socket.request.max.bytes` is below both the brokers' batch limit and sizegate's `frame_bytes`.
+    // `socket.request.max.bytes` is below both the brokers' batch limit and sizegate's
+    // `frame_bytes`.
     let found = findings(&check(&kafka, "", &["--output", "json"]));
     let socket = only(&found, "socket_below_limit", "");
     assert_eq!(socket["severity"], "error");
@@ -642,8 +652,8 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
         "default"
     );
 
-    // `check` names an unreachable broker and exits with a failure. The killed broker stays in the metadata, because it
-    // was one of two controllers, and the other has no quorum to remove it.
+    // `check` names an unreachable broker and exits with a failure. The killed broker stays in the
+    // metadata, because it was one of two controllers, and the other has no quorum to remove it.
     kafka.kill(2);
     let ran = check(&kafka, "", &["--fail-on", "error", "--output", "json"]);
     assert_eq!(ran.code, EXIT_FAILED, "{ran:?}");

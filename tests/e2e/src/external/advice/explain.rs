@@ -1,5 +1,5 @@
-//! Tests that `sizegate explain` predicts what a real broker and a real Java client do, and that the HTTP API gives the
-//! same answers as the command.
+//! Tests that `sizegate explain` predicts what a real broker and a real Java client do, and that
+//! the HTTP API gives the same answers as the command.
 
 pub(crate) mod changes;
 mod errors;
@@ -26,8 +26,8 @@ fn run(kafka: &Kafka, topic: &str, arguments: &[String]) -> CommandOutput {
     command::sizegate(&arguments, &yaml(kafka, ""))
 }
 
-/// Sends records of several sizes through sizegate with a real Java producer, and compares each result with the verdict
-/// of `explain`.
+/// Sends records of several sizes through sizegate with a real Java producer, and compares each
+/// result with the verdict of `explain`.
 #[test]
 fn explain_predicts_which_layer_refuses_a_java_producers_record() {
     let kafka = Kafka::shared("4.3.0");
@@ -214,7 +214,8 @@ fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
     );
 }
 
-/// The dead-letter topic has the broker's default limit, so the main topic's effective limit is that default minus the headroom.
+/// The dead-letter topic has the broker's default limit, so the main topic's effective limit is
+/// that default minus the headroom.
 #[test]
 fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     let kafka = Kafka::shared("4.3.0");
@@ -251,8 +252,9 @@ fn the_explain_api_and_the_command_apply_the_same_family_limit() {
     );
 }
 
-/// Each fixture contains the same 20 KB record, as the Java producer sent it with one codec. The tolerance is wide
-/// enough for two implementations of the same codec to differ, but narrow enough to detect a wrong codec.
+/// Each fixture contains the same 20 KB record, as the Java producer sent it with one codec. The
+/// tolerance is wide enough for two implementations of the same codec to differ, but narrow enough
+/// to detect a wrong codec.
 #[test]
 fn explain_compresses_a_record_from_files_to_about_the_java_producers_size() {
     use kafka_protocol::records::RecordBatchDecoder;

@@ -1,5 +1,5 @@
-//! Compares `explain` with real clients: at every gate and limit, its prediction must match the client's result. Half
-//! of the cases are exactly at a limit or one byte away from it.
+//! Compares `explain` with real clients: at every gate and limit, its prediction must match the
+//! client's result. Half of the cases are exactly at a limit or one byte away from it.
 
 use std::sync::Arc;
 
@@ -31,7 +31,8 @@ struct Case {
     asked: Value,
     /// The layer and the limit that are expected to refuse the record, or `None` if it is accepted.
     refused: Option<(&'static str, &'static str)>,
-    /// Whether `explain` has too little information for a definite verdict, and is therefore allowed to answer "may refuse".
+    /// Whether `explain` has too little information for a definite verdict, and is therefore
+    /// allowed to answer "may refuse".
     may: bool,
 }
 
@@ -109,7 +110,8 @@ impl Case {
         )
     }
 
-    /// Returns the request to `explain`. For a compressed batch, it includes the wire size that the producer measured.
+    /// Returns the request to `explain`. For a compressed batch, it includes the wire size that the
+    /// producer measured.
     fn question(&self, wire_bytes: usize) -> Value {
         let mut question = self.asked.clone();
         question["topic"] = json!(self.topic);
@@ -203,7 +205,8 @@ fn ground() -> Arc<Ground> {
         let before = || Sizegate::builder(&kafka.bootstrap()).yaml(&yaml);
         let sizegate = before().listener(&format!("frame_bytes: {FRAME}")).start();
         let wide = before().start();
-        // The proxy reads the topics' settings first and the broker's settings later. Wait until it has read the broker's.
+        // The proxy reads the topics' settings first and the broker's settings later. Wait until it
+        // has read the broker's.
         for sizegate in [&sizegate, &wide] {
             let question = json!({"topic": format!("{stem}-plain"), "value_bytes": 1}).to_string();
             sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's socket limit is known", || {
@@ -229,8 +232,8 @@ fn ask(sizegate: &Sizegate, question: &str) -> Value {
     serde_json::from_str(&body).unwrap()
 }
 
-/// Parses the client's output, and returns which layer refused the record and why. The reason is the name of a limit,
-/// or an error code if the broker refused it.
+/// Parses the client's output, and returns which layer refused the record and why. The reason is
+/// the name of a limit, or an error code if the broker refused it.
 fn refused_by(seen: &Value) -> Option<(&'static str, String)> {
     if seen["ok"] == true {
         return None;
@@ -257,7 +260,8 @@ fn refused_by(seen: &Value) -> Option<(&'static str, String)> {
     Some(("client", what.to_owned()))
 }
 
-/// Returns the predictions of `explain`: the first check that definitely refuses the record, and all checks that may refuse it.
+/// Returns the predictions of `explain`: the first check that definitely refuses the record, and
+/// all checks that may refuse it.
 fn foretold(response: &Value) -> (Option<(String, String)>, Vec<String>) {
     let checks = response["checks"].as_array().unwrap();
     let outcome = |check: &&Value, wanted: &str| check["outcome"] == wanted;
@@ -296,7 +300,8 @@ fn cases(ground: &Ground) -> Vec<Case> {
         small(case(&topic("plain"), 4_915, client("max.request.size"))),
         buffer(case(&topic("wide"), 1_999_912, None)),
         buffer(case(&topic("wide"), 1_999_913, client("buffer.memory"))),
-        // The batch gate. Its limit comes from the broker's default, a topic override, the segment size, a family or a rule.
+        // The batch gate. Its limit comes from the broker's default, a topic override, the segment
+        // size, a family or a rule.
         case(&topic("plain"), 1_048_515, None),
         case(&topic("plain"), 1_048_516, None),
         case(&topic("plain"), 1_048_517, gate("gate batch")),
@@ -320,8 +325,8 @@ fn cases(ground: &Ground) -> Vec<Case> {
         case(&topic("raised"), 982_979, None),
         case(&topic("raised"), 982_980, None),
         case(&topic("raised"), 982_981, gate("gate batch")),
-        // The main topic limits the size estimate to the dead-letter producer's limit (1,048,576) minus the headroom
-        // (65,536). The estimate is the value's size plus 87 bytes.
+        // The main topic limits the size estimate to the dead-letter producer's limit (1,048,576)
+        // minus the headroom (65,536). The estimate is the value's size plus 87 bytes.
         case(&topic("main"), 982_952, None),
         case(&topic("main"), 982_953, None),
         case(&topic("main"), 982_954, gate("gate estimate")),
@@ -350,7 +355,8 @@ fn cases(ground: &Ground) -> Vec<Case> {
         case(&topic("policy"), 1_991, None),
         case(&topic("policy"), 1_992, gate("gate record")),
         case(&topic("watched"), 1_992, None),
-        // The size of the whole request, against sizegate's frame limit. A separate test covers the broker's socket limit.
+        // The size of the whole request, against sizegate's frame limit. A separate test covers the
+        // broker's socket limit.
         case(&topic("wide"), FRAME - 126, None).id(),
         case(&topic("wide"), FRAME - 125, gate("gate frame")).id(),
         case(&topic("wide"), FRAME - 127, None).may(),
@@ -454,8 +460,8 @@ fn explain_predicts_a_refusal_at_the_brokers_socket_limit_to_the_byte() {
     assert_eq!(ground.kafka.version(), LATEST_KAFKA);
 }
 
-/// Tests each client at its own limit and at the topic's limit. This verifies the size formula, default limit and error
-/// message that `explain` assumes for the client.
+/// Tests each client at its own limit and at the topic's limit. This verifies the size formula,
+/// default limit and error message that `explain` assumes for the client.
 #[test]
 fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() {
     let ground = ground();
@@ -521,7 +527,8 @@ fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() 
             }
         }
     }
-    // When the topic's limit refuses the record, `explain` quotes each client's own text for the error code.
+    // When the topic's limit refuses the record, `explain` quotes each client's own text for the
+    // error code.
     for (client, program) in [
         ("librdkafka", python("confluent", MIB)),
         ("aiokafka", python("aiokafka", MIB)),
@@ -569,8 +576,8 @@ fn explain_predicts_the_results_of_other_clients_from_their_own_size_formulas() 
     }
 }
 
-/// The clients connect directly to the broker, which closes the connection when a request exceeds its socket limit.
-/// None of the clients' error messages mentions the request's size.
+/// The clients connect directly to the broker, which closes the connection when a request exceeds
+/// its socket limit. None of the clients' error messages mentions the request's size.
 #[test]
 fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects() {
     let ground = ground();
@@ -579,16 +586,17 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
         "cluster: {{bootstrap_servers: ['{}']}}\nmode: observe\n",
         ground.kafka.bootstrap()
     );
-    // Use two sizes, because the client's error can depend on the size. The smaller request may fit into the socket
-    // buffers. With the larger one, the client is still writing when the broker disconnects.
+    // Use two sizes, because the client's error can depend on the size. The smaller request may fit
+    // into the socket buffers. With the larger one, the client is still writing when the broker
+    // disconnects.
     let size = SOCKET + 100_000;
     let long = 20 * MIB;
     let java = || {
         Program::java("SendSizes", LATEST_KAFKA)
             .arg("values", size)
             .arg("p.max.request.size", 8 * MIB)
-            // The client reports a different error if it times out before the broker disconnects. The request therefore
-            // gets all of the delivery time.
+            // The client reports a different error if it times out before the broker disconnects.
+            // The request therefore gets all of the delivery time.
             .arg("p.delivery.timeout.ms", 15_000)
             .arg("p.request.timeout.ms", 15_000)
     };
@@ -619,7 +627,8 @@ fn explain_quotes_the_error_that_each_client_shows_when_the_broker_disconnects()
     };
     for (client, size, program) in [
         ("java", size, java()),
-        // The disconnection then ends the last attempt, as it does if it coincides with the delivery timeout.
+        // The disconnection then ends the last attempt, as it does if it coincides with the
+        // delivery timeout.
         ("java", size, java().arg("p.retries", 1)),
         ("librdkafka", size, librdkafka),
         ("sarama", size, sarama(size)),

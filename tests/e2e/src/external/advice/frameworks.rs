@@ -1,5 +1,5 @@
-//! Tests that refusals and `explain` say where to change a producer setting in frameworks such as Connect, MirrorMaker
-//! 2 and Streams.
+//! Tests that refusals and `explain` say where to change a producer setting in frameworks such as
+//! Connect, MirrorMaker 2 and Streams.
 
 use sizegate_test_support::batch::Record;
 use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Sizegate, batch, command};

@@ -1,4 +1,5 @@
-//! Tests the reports and the advice for records that are much larger than their compressed batches or their tickets.
+//! Tests the reports and the advice for records that are much larger than their compressed batches
+//! or their tickets.
 
 use std::fs;
 use std::process::Command;
@@ -71,7 +72,8 @@ pub(super) fn follow(answer: &Value, rule: &mut Value) {
     }
 }
 
-/// Sends 9 MB of JSON, explains the text that `error_of` selects, follows the steps once, and sends it again.
+/// Sends 9 MB of JSON, explains the text that `error_of` selects, follows the steps once, and sends
+/// it again.
 fn assert_delivered_after_one_round(
     producer: impl Fn() -> Program,
     error_of: impl Fn(&Sizegate, &Value) -> String,

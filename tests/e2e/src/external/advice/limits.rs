@@ -1,5 +1,5 @@
-//! Tests `suggest` and `probe` with real clients. The suggested limits must accept the existing traffic, and
-//! `probe --like` must not write to the real topic.
+//! Tests `suggest` and `probe` with real clients. The suggested limits must accept the existing
+//! traffic, and `probe --like` must not write to the real topic.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -24,7 +24,8 @@ fn outcomes(output: &Output) -> Vec<bool> {
         .collect()
 }
 
-/// Sends 2,000 values of 300 bytes with six large ones among them, and returns how many were refused.
+/// Sends 2,000 values of 300 bytes with six large ones among them, and returns how many were
+/// refused.
 fn send_mix(sizegate: &Sizegate, topic: &Topic, options: &[(&str, &str)]) -> usize {
     let mut sizes = vec![300; SMALL_RECORDS];
     for (nth, large) in LARGE_VALUES.into_iter().enumerate() {
@@ -44,7 +45,8 @@ fn send_mix(sizegate: &Sizegate, topic: &Topic, options: &[(&str, &str)]) -> usi
     sizes.len() - outcomes(&output).into_iter().filter(|ok| *ok).count()
 }
 
-/// Waits until the proxy has counted all records from [`send_mix`], and returns the YAML that `suggest` prints.
+/// Waits until the proxy has counted all records from [`send_mix`], and returns the YAML that
+/// `suggest` prints.
 fn suggest(sizegate: &Sizegate, topic: &Topic, more: &[&str]) -> String {
     eventually(HANG_TIMEOUT, "all records are counted", || {
         let records = sizegate
@@ -83,12 +85,14 @@ fn largest(sizegate: &Sizegate, topic: &Topic, gate: &str) -> f64 {
         .sum("largest_bytes", &[("topic", &topic.name), ("gate", gate)])
 }
 
-/// Asserts that the metrics report the size of the largest record, whose value has 700,000 bytes. The record's length
-/// prefixes and fixed fields add 11 bytes, and its timestamp and offset deltas add up to 3 more.
+/// Asserts that the metrics report the size of the largest record, whose value has 700,000 bytes.
+/// The record's length prefixes and fixed fields add 11 bytes, and its timestamp and offset deltas
+/// add up to 3 more.
 fn assert_largest_record_is_known(sizegate: &Sizegate, topic: &Topic) {
     let record = largest(sizegate, topic, "record");
     assert!((700_011.0..=700_014.0).contains(&record), "{record}");
-    // The Java producer's estimate adds 82 fixed bytes, 1 for the null key, 3 for the value's length and 1 for the header count.
+    // The Java producer's estimate adds 82 fixed bytes, 1 for the null key, 3 for the value's
+    // length and 1 for the header count.
     assert_eq!(largest(sizegate, topic, "estimate"), 700_087.0);
 }
 
@@ -126,8 +130,8 @@ fn a_large_record_among_small_ones_in_its_batch_is_noticed() {
 fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("compressed-large", 1, &[]);
-    // The Java producer compresses each value to at most a few hundred bytes. When sizegate samples a batch, it
-    // decompresses only a limited amount, and the last value exceeds that amount.
+    // The Java producer compresses each value to at most a few hundred bytes. When sizegate samples
+    // a batch, it decompresses only a limited amount, and the last value exceeds that amount.
     let send = |sizegate: &Sizegate| {
         let values = format!("{}1500000", "300,".repeat(100));
         let output = Program::java("SendSizes", LATEST_KAFKA)
@@ -158,8 +162,8 @@ fn no_limit_is_suggested_for_unopened_compressed_batches_until_all_are_measured(
     send(&enforcing(kafka, &suggested));
 }
 
-/// A topic that holds one record and overrides `max.message.bytes`. Its proxy has one rule for exactly this topic, and
-/// a stricter rule for all other topics.
+/// A topic that holds one record and overrides `max.message.bytes`. Its proxy has one rule for
+/// exactly this topic, and a stricter rule for all other topics.
 struct RealTopic {
     kafka: &'static Kafka,
     topic: Topic,
@@ -208,7 +212,8 @@ impl RealTopic {
         )
     }
 
-    /// Runs `probe TOPIC` on a pseudo-terminal and types `answer`. Returns the exit code and the terminal's output.
+    /// Runs `probe TOPIC` on a pseudo-terminal and types `answer`. Returns the exit code and the
+    /// terminal's output.
     fn probe_on_terminal(&self, flag: &str, answer: &str) -> (i32, String) {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("sizegate.yaml"), &self.config).unwrap();
@@ -278,7 +283,8 @@ fn probe_like_predicts_what_a_client_sees_and_leaves_the_real_topic_untouched() 
     assert_eq!(rung("value", 40_001)["through"]["refused_by"], "sizegate");
     assert_eq!(real.produce("40000,40001"), [true, false]);
 
-    // `probe TOPIC --yes` prints a warning and writes to the real topic. Its results match those of `--like`.
+    // `probe TOPIC --yes` prints a warning and writes to the real topic. Its results match those of
+    // `--like`.
     let direct = real.probe(&[name, "--yes"]);
     assert_eq!(direct.code, 0, "{direct:?}");
     for words in [

@@ -1,4 +1,5 @@
-//! Tests the verdicts of `explain --error` for a message with a lower bound, and for the sizes that a user adds to it.
+//! Tests the verdicts of `explain --error` for a message with a lower bound, and for the sizes that
+//! a user adds to it.
 
 use serde_json::{Value, json};
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Sizegate, command};

@@ -1,5 +1,5 @@
-//! Tests that sizegate warns when `mode: observe` stops a rule from offloading or diverting. The test takes that
-//! setting from the rollout guide.
+//! Tests that sizegate warns when `mode: observe` stops a rule from offloading or diverting. The
+//! test takes that setting from the rollout guide.
 
 use sizegate_test_support::guide::Guide;
 use sizegate_test_support::stores::Store;

@@ -1,5 +1,6 @@
-//! Tests that `sizegate probe` reports which layer refuses each size, both through the proxy and bypassing it. The
-//! tests compute the expected results independently, and also cover missing permissions and cleanup.
+//! Tests that `sizegate probe` reports which layer refuses each size, both through the proxy and
+//! bypassing it. The tests compute the expected results independently, and also cover missing
+//! permissions and cleanup.
 
 use serde_json::Value;
 use sizegate_test_support::command::CommandOutput;
@@ -25,8 +26,8 @@ fn probe(bootstrap: &str, sizegate: &Sizegate, cluster: &str, more: &[&str]) -> 
     command::sizegate(&arguments, &yaml)
 }
 
-/// Asserts the result of each probed size: the rule's limits apply through sizegate, and only the broker's limit
-/// applies when the proxy is bypassed.
+/// Asserts the result of each probed size: the rule's limits apply through sizegate, and only the
+/// broker's limit applies when the proxy is bypassed.
 fn assert_rungs(json: &Value, broker_limit: u64) {
     let rungs = json["rungs"].as_array().unwrap();
     let gates: std::collections::BTreeSet<_> = rungs
@@ -42,8 +43,8 @@ fn assert_rungs(json: &Value, broker_limit: u64) {
         let is_over = size > rung["limit_bytes"].as_u64().unwrap();
         let gate = rung["gate"].as_str().unwrap();
         let codec = rung["codec"].as_str().unwrap();
-        // The rule's value limit is lower than its batch and record limits, so sizegate refuses every record that
-        // probes those two.
+        // The rule's value limit is lower than its batch and record limits, so sizegate refuses
+        // every record that probes those two.
         let is_refused_here = match gate {
             "batch" | "record" => true,
             _ => is_over,
@@ -165,8 +166,8 @@ fn probe_asks_for_an_existing_topic_if_it_lacks_permission_to_create_one() {
             .iter()
             .any(|name| name.starts_with("sizegate-probe-"))
     );
-    // The user gets only Write permission on an existing topic. `probe` therefore cannot read the topic's own limit,
-    // and tests only the rule's limits.
+    // The user gets only Write permission on an existing topic. `probe` therefore cannot read the
+    // topic's own limit, and tests only the rule's limits.
     let topic = kafka.topic("guarded-probe", 1, &[]).name;
     allow(kafka, &format!("User:{user}"), &topic, WRITE);
     let ran = probe(&kafka.sasl_bootstrap(), &sizegate, &sasl, &[&topic]);

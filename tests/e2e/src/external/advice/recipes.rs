@@ -1,5 +1,5 @@
-//! Runs the rollout guide's recipes for lowering a limit and for a report of violations, and checks their answers against the
-//! traffic.
+//! Runs the rollout guide's recipes for lowering a limit and for a report of violations, and checks
+//! their answers against the traffic.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! Tests that a refusal advises compression where that works, and that it can be pasted into a shell.
+//! Tests that a refusal advises compression where that works, and that it can be pasted into a
+//! shell.
 
 use std::process::Command;
 
@@ -8,7 +9,8 @@ use sizegate_test_support::fixtures::cli::err;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch};
 
-/// Sends a JSON record of 2 MB to a default topic, uncompressed and in gzip. Returns the first refusal and the second error code.
+/// Sends a JSON record of 2 MB to a default topic, uncompressed and in gzip. Returns the first
+/// refusal and the second error code.
 fn send_under(rule: &str) -> (String, i16) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("json", 1, &[]);

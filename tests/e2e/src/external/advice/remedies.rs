@@ -1,5 +1,6 @@
-//! Tests that the remedy in a refusal names the cause, uses the client's own setting names, and solves the problem.
-//! Clients that cannot handle an error message safely receive only the error code.
+//! Tests that the remedy in a refusal names the cause, uses the client's own setting names, and
+//! solves the problem. Clients that cannot handle an error message safely receive only the error
+//! code.
 
 use std::sync::OnceLock;
 
@@ -29,7 +30,8 @@ fn pair() -> (&'static Kafka, &'static Sizegate) {
     (kafka, SIZEGATE.get_or_init(start))
 }
 
-/// Returns the message of a topic's latest refusal. The client, the log and the API all receive the same message.
+/// Returns the message of a topic's latest refusal. The client, the log and the API all receive the
+/// same message.
 fn told(sizegate: &Sizegate, topic: &str) -> String {
     let listed = sizegate.json(&format!("/api/v1/refusals?topic={topic}"));
     let first = &listed["refusals"][0]["text"];
@@ -44,9 +46,9 @@ fn field(text: &str, name: &str) -> Option<u64> {
     rest.split([' ', ']']).next()?.parse().ok()
 }
 
-/// librdkafka applications read the error string of each failed record. Up to version 2.16.0, that string points into
-/// freed memory, so the application would read garbage. sizegate therefore sends no error message to librdkafka. The
-/// broker does not send one for an oversized batch either.
+/// librdkafka applications read the error string of each failed record. Up to version 2.16.0, that
+/// string points into freed memory, so the application would read garbage. sizegate therefore sends
+/// no error message to librdkafka. The broker does not send one for an oversized batch either.
 #[test]
 fn librdkafka_receives_the_error_code_of_a_refusal_without_a_message() {
     let (kafka, sizegate) = pair();
@@ -97,7 +99,8 @@ fn librdkafka_receives_the_error_code_of_a_refusal_without_a_message() {
         for (topic, _, code) in &topics {
             for line in seen.lines_where("topic", topic.name.as_str()) {
                 assert_eq!(line["code"], *code, "{line}");
-                // As with the broker, the error string is null, so the application falls back to librdkafka's own text.
+                // As with the broker, the error string is null, so the application falls back to
+                // librdkafka's own text.
                 assert_eq!(line["errstr"], Value::Null, "{software:?}: {line}");
             }
         }
@@ -286,7 +289,8 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
             "{text}"
         );
         assert!(text.contains("Lower the producer's batch size"), "{text}");
-        // sizegate decompresses only a limited amount to build a refusal message, and this batch is far larger than that.
+        // sizegate decompresses only a limited amount to build a refusal message, and this batch is
+        // far larger than that.
         if codec != Codec::None {
             let text = produce(
                 sizegate,
@@ -302,7 +306,8 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
             );
         }
     }
-    // A record's size is known from its length prefix, even if sizegate does not decompress the whole record.
+    // A record's size is known from its length prefix, even if sizegate does not decompress the
+    // whole record.
     let huge = [Record::random(900, 1), Record::random(6_000_000, 2)];
     let text = produce(
         sizegate,
@@ -320,7 +325,8 @@ fn a_refusal_names_the_oversized_record_and_says_if_not_all_records_were_measure
 fn a_refusal_mentions_headers_only_if_the_record_would_fit_without_them() {
     let (kafka, sizegate) = pair();
     let topic = kafka.topic("traced", 1, &[]);
-    // The batch exceeds the limit by about 3,900 bytes, so it would fit without its 4,000 bytes of headers.
+    // The batch exceeds the limit by about 3,900 bytes, so it would fit without its 4,000 bytes of
+    // headers.
     let record = Record::random(1_048_400, 1).header("trace", vec![b'x'; 3_995]);
     let text = produce(sizegate, &topic, "app", batch([record]).build());
     assert!(text.contains("headers account for 4,000 bytes."), "{text}");
@@ -365,7 +371,8 @@ fn a_remedy_uses_the_setting_names_of_the_clients_library() {
     }
 }
 
-/// The broker refuses a batch with a wrong record count. Size is not the cause, so sizegate forwards that error unchanged.
+/// The broker refuses a batch with a wrong record count. Size is not the cause, so sizegate
+/// forwards that error unchanged.
 #[test]
 fn a_brokers_refusal_of_a_malformed_batch_is_not_reported_as_a_size_error() {
     let (kafka, sizegate) = pair();
@@ -414,7 +421,8 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
     let name = &topic.name;
     let guarded = kafka.topic("r10", 1, &[]);
     let larger = "max.request.size=8388608";
-    // Each entry has a case that is refused, the expected remedy, and the same case with that remedy applied.
+    // Each entry has a case that is refused, the expected remedy, and the same case with that
+    // remedy applied.
     let pairs = [
         (
             format!("{name}|1500000|||1|hex|{larger}"),
@@ -457,7 +465,8 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
         let line = seen.only("case", 2 * at + 1);
         assert_eq!(line["ok"], true, "{mended}: {line}");
     }
-    // librdkafka and kafkajs never split a batch, so their remedy is to send fewer records per batch.
+    // librdkafka and kafkajs never split a batch, so their remedy is to send fewer records per
+    // batch.
     let many = kafka.topic("followed", 1, &[("max.message.bytes", "10000")]);
     let confluent = |more: &[(&str, &str)]| {
         let mut program = Program::python("produce.py")
@@ -498,8 +507,9 @@ fn following_a_refusals_remedy_gets_the_record_accepted() {
     assert_eq!(kafkajs("0:6000,0:6000"), 0);
 }
 
-/// Sends a record that exceeds the limits of a topic, of its dead-letter topic and of that topic's writer. Then follows the
-/// message: gives it to `explain`, and makes the changes in their order, each through sizegate.
+/// Sends a record that exceeds the limits of a topic, of its dead-letter topic and of that topic's
+/// writer. Then follows the message: gives it to `explain`, and makes the changes in their order,
+/// each through sizegate.
 #[test]
 fn following_a_refusal_in_a_default_family_gets_the_record_accepted() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -540,7 +550,8 @@ fn following_a_refusal_in_a_default_family_gets_the_record_accepted() {
             kind => assert!(["member_producer", "members"].contains(&kind), "{change}"),
         }
     }
-    // The broker processes metadata changes in order, so it enforces the new limits once this topic exists.
+    // The broker processes metadata changes in order, so it enforces the new limits once this topic
+    // exists.
     kafka.topic("next", 1, &[]);
     assert_eq!(send(&sizegate, 2_000_000)["ok"], true, "{answer:#}");
 }
@@ -616,7 +627,8 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
             .run();
         assert_eq!(seen.only("record", 0)["ok"], is_sent, "{seen:?}");
     }
-    // Follow the advice for the topic's limits. Each attempt sends all three cases from a single Java process.
+    // Follow the advice for the topic's limits. Each attempt sends all three cases from a single
+    // Java process.
     let keys = [
         (
             "max.message.bytes",
@@ -683,8 +695,8 @@ fn applying_the_settings_that_explain_advises_gets_the_record_accepted() {
     for (((key, ..), topic), needed) in keys.iter().zip(&topics).zip(&needed) {
         kafka.alter_topic_config(&topic.name, &[(key, Some(&needed.to_string()))]);
     }
-    // A broker reports a new setting before it enforces it. It processes metadata changes in order, so create another
-    // topic: once that topic exists, the earlier changes are in effect.
+    // A broker reports a new setting before it enforces it. It processes metadata changes in order,
+    // so create another topic: once that topic exists, the earlier changes are in effect.
     kafka.topic("next", 1, &[]);
     assert_eq!(fates(), [true; 3], "{needed:?}");
     // For a batch of many small records, `explain` advises a smaller `batch.size` in the producer.
@@ -742,7 +754,8 @@ fn explain_does_not_vouch_for_records_that_a_refusal_did_not_measure() {
     );
 }
 
-/// In this test, sizegate has no permission to read the broker's settings, so it does not know `socket.request.max.bytes`.
+/// In this test, sizegate has no permission to read the broker's settings, so it does not know
+/// `socket.request.max.bytes`.
 #[test]
 fn a_broker_disconnect_on_a_large_produce_is_logged_once_with_the_request_size() {
     let options = KafkaOptions {

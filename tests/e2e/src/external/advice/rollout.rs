@@ -37,8 +37,8 @@ fn shell(dir: &Path, script: &str) -> Output {
         .unwrap()
 }
 
-/// Sends records of up to 100 kB to the main topic. Also sends small records with a stack trace to the retry and
-/// dead-letter topics.
+/// Sends records of up to 100 kB to the main topic. Also sends small records with a stack trace to
+/// the retry and dead-letter topics.
 fn send_traffic(sizegate: &Sizegate, [main, retry, dead_letter]: &[Topic; 3]) {
     let mut connection = Connection::open(sizegate.bootstrap());
     for index in 0..=100 {
@@ -113,8 +113,8 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             (code(&main, Record::filled(300_000)) == 10).then_some(())
         });
         send_traffic(&sizegate, &topics);
-        // The observed traffic had no retry of the largest record. The members must still accept that record with a
-        // stack trace, in case a consumer fails to process it.
+        // The observed traffic had no retry of the largest record. The members must still accept
+        // that record with a stack trace, in case a consumer fails to process it.
         for member in &topics[1..] {
             assert_eq!(
                 code(
@@ -132,8 +132,8 @@ fn the_observed_traffic_passes_in_full_after_enforcing() {
             "the guide's rule is enforced",
             || (code(&main, Record::filled(150_000)) == 10).then_some(()),
         );
-        // The main topic may hold larger records from before the rule existed. A consumer can still fail to process
-        // one, so the dead-letter topic must accept it.
+        // The main topic may hold larger records from before the rule existed. A consumer can still
+        // fail to process one, so the dead-letter topic must accept it.
         assert_eq!(code(&topics[2], Record::filled(250_000)), 0);
         guide().assert_shows("sizegate probe", &follow(&block("sizegate probe")));
     }

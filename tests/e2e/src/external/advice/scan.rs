@@ -1,4 +1,5 @@
-//! Tests that `sizegate scan` gives a stored batch the same verdict that the proxy gives when the batch is produced.
+//! Tests that `sizegate scan` gives a stored batch the same verdict that the proxy gives when the
+//! batch is produced.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +17,8 @@ const RULES: &str = "rules:\n\
      - {name: wire, topics: ['scan-wire-*'], limits: {batch_bytes: 20000}}\n\
      - {name: looked-at, topics: ['scan-looked-*'], limits: {batch_bytes: 20000, record_bytes: 5000}, action: observe}";
 
-/// Returns the test batches. Some were recorded from real clients, and the others are generated at the boundaries of
-/// the rules' limits.
+/// Returns the test batches. Some were recorded from real clients, and the others are generated at
+/// the boundaries of the rules' limits.
 fn batches() -> Vec<Bytes> {
     let folder = programs::repo().join("tests/data/batches");
     let mut files: Vec<_> = std::fs::read_dir(folder)
@@ -29,7 +30,8 @@ fn batches() -> Vec<Bytes> {
     let mut batches: Vec<Bytes> = files
         .into_iter()
         .map(|path| Bytes::from(std::fs::read(path).unwrap()))
-        // Skip batches from idempotent producers, because the broker would require the preceding sequence numbers.
+        // Skip batches from idempotent producers, because the broker would require the preceding
+        // sequence numbers.
         .filter(|batch| batch[43..51] == (-1i64).to_be_bytes())
         .collect();
     for bytes in [19_999, 20_000, 20_001, 59_999, 60_000, 60_001] {
@@ -81,7 +83,8 @@ fn sampled(kafka: &Kafka, topic: &str, one_in: u64) -> Value {
     command::sizegate(&arguments, &yaml(kafka)).json()
 }
 
-/// Asserts that a sampled scan has the same findings as a full scan, but measures only one batch in `one_in`.
+/// Asserts that a sampled scan has the same findings as a full scan, but measures only one batch in
+/// `one_in`.
 fn judges_all_and_measures_some(sampled: &Value, all: &Value, one_in: u64) {
     for same in ["found", "verdicts", "batches", "bytes", "records"] {
         assert_eq!(sampled[same], all[same], "{same}");
@@ -144,7 +147,8 @@ fn scan_gives_the_same_verdicts_as_producing_the_batches_through_sizegate() {
             for batch in batches() {
                 let records = i32::from_be_bytes(batch[57..61].try_into().unwrap());
                 if direct.produce(9, -1, &[Part::new(&stored, batch.clone())])[0].code != 0 {
-                    // The broker rejects this batch even without the proxy, so there is nothing to scan.
+                    // The broker rejects this batch even without the proxy, so there is nothing to
+                    // scan.
                     left += 1;
                     continue;
                 }
@@ -218,8 +222,8 @@ fn counts(scan: &Value, verdict: &str) -> BTreeMap<String, i64> {
     counts
 }
 
-/// Reads the number of observed violations at each gate from the proxy's metrics. To fit the [`Over`] type, the result
-/// uses each count as a key, with `[(gate, null)]` as its value.
+/// Reads the number of observed violations at each gate from the proxy's metrics. To fit the
+/// [`Over`] type, the result uses each count as a key, with `[(gate, null)]` as its value.
 fn observed(sizegate: &Sizegate, live: &str, _stored: &str, _kafka: &Kafka) -> Over {
     let metrics = sizegate.metrics();
     let mut over = Over::new();
@@ -234,8 +238,8 @@ fn observed(sizegate: &Sizegate, live: &str, _stored: &str, _kafka: &Kafka) -> O
     over
 }
 
-/// Parses the gate and the size from the fields at the end of a refusal message. The size is capped at the bytes that were
-/// decoded for the verdict, because `scan` lists only those.
+/// Parses the gate and the size from the fields at the end of a refusal message. The size is capped
+/// at the bytes that were decoded for the verdict, because `scan` lists only those.
 fn tail(text: &str) -> (String, Value) {
     let field = |name: &str| {
         let (_, rest) = text.split_once(&format!("{name}="))?;
@@ -245,7 +249,8 @@ fn tail(text: &str) -> (String, Value) {
         .or_else(|| field("at_least_bytes"))
         .unwrap();
     let gate = field("[gate").unwrap();
-    // Decoding stops one byte above the `uncompressed_bytes` of the rule "deep", which includes the 61-byte header.
+    // Decoding stops one byte above the `uncompressed_bytes` of the rule "deep", which includes the
+    // 61-byte header.
     let decoded_bytes = match &*gate {
         _ if text.contains(" codec=none ") => u64::MAX,
         "uncompressed" => 100_001,

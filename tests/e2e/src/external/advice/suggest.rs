@@ -1,4 +1,5 @@
-//! Tests that `sizegate suggest` derives rules from a running proxy's metrics, and that `check` accepts those rules.
+//! Tests that `sizegate suggest` derives rules from a running proxy's metrics, and that `check`
+//! accepts those rules.
 
 use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, batch_of_bytes, eventually,
@@ -40,14 +41,16 @@ fn limits_suggested_from_a_running_proxy_accept_the_traffic_that_it_measured() {
         serde_json::Value::from_iter(kafka.bootstrap().split(',')),
         "{yaml}"
     );
-    // When the suggested rules are enforced, the same traffic passes, and a record just above the limit is refused.
+    // When the suggested rules are enforced, the same traffic passes, and a record just above the
+    // limit is refused.
     let rules = &yaml[yaml.find("rules:").unwrap()..];
     let enforced = Sizegate::start(kafka, rules);
     let mut connection = Connection::open(enforced.bootstrap());
     let mut send = |records| connection.produce(12, -1, &[Part::new(&topic, records)])[0].code;
     assert_eq!(send(batch_of_bytes(40_000).build()), 0);
     assert_eq!(send(batch([Record::filled(65_530)]).build()), 0);
-    // The accepted batches are far enough below the suggested limits that `near_limit_total` does not count them.
+    // The accepted batches are far enough below the suggested limits that `near_limit_total` does
+    // not count them.
     let near = [("topic", &*topic.name)];
     assert_eq!(enforced.metrics().sum("near_limit_total", &near), 0.0);
     assert_eq!(send(batch([Record::filled(131_066)]).build()), 10);

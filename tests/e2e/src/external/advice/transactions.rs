@@ -5,7 +5,8 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, batch,
 };
 
-/// Lists the proxy's messages that report a failed transaction, and checks that exactly these have the field, once.
+/// Lists the proxy's messages that report a failed transaction, and checks that exactly these have
+/// the field, once.
 fn reports(proxy: &Sizegate) -> Vec<String> {
     let refusals = proxy.json("/api/v1/refusals");
     let texts = refusals["refusals"]
@@ -33,7 +34,8 @@ fn observing_and_enforcing_report_the_transactions_that_java_cannot_commit() {
         store.path().display(),
         "s".repeat(32)
     );
-    // Hex digits compress to half their size, so the large record fits 64 KiB alone, but not with the others.
+    // Hex digits compress to half their size, so the large record fits 64 KiB alone, but not with
+    // the others.
     for (rule, codec, content, fails) in [
         ("limits: {record_bytes: 64KiB}", "none", "hex", true),
         ("limits: {batch_bytes: 64KiB}", "zstd", "random", true),

@@ -1,5 +1,5 @@
-//! Tests the `sizegate claim` commands against a real broker and a real S3 server. An independent S3 client checks the
-//! results.
+//! Tests the `sizegate claim` commands against a real broker and a real S3 server. An independent
+//! S3 client checks the results.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -17,7 +17,8 @@ use sizegate_test_support::{
 use crate::claim_commands::SECRET;
 use crate::external::claim::deployment::Deployment;
 
-/// Returns a deployment with a new bucket. Its rule offloads every topic whose name starts with the deployment's `stem`.
+/// Returns a deployment with a new bucket. Its rule offloads every topic whose name starts with the
+/// deployment's `stem`.
 fn deploy(server: Server) -> Deployment {
     let deployment = Deployment::new(Kafka::shared(LATEST_KAFKA), "c", Store::bucket(server));
     deployment.with_rules(&format!(
@@ -141,7 +142,8 @@ fn verify_distinguishes_intact_missing_corrupt_and_forged_tickets() {
         (&6.into(), &600_015.into())
     );
 
-    // Create missing, corrupt and forged tickets. Random values do not compress, so each object has the size of its value.
+    // Create missing, corrupt and forged tickets. Random values do not compress, so each object has
+    // the size of its value.
     let objects = deployment.bucket().objects();
     let of = |size: u64| {
         &objects
@@ -186,7 +188,8 @@ fn verify_distinguishes_intact_missing_corrupt_and_forged_tickets() {
             (1, 1, "corrupt")
         ]
     );
-    // `--sizes-only` finds only one of the two corrupt objects, because the other has the correct size.
+    // `--sizes-only` finds only one of the two corrupt objects, because the other has the correct
+    // size.
     let sizes = deployment.json(&["verify", name, "--sizes-only"], 1);
     assert_eq!(sizes["counts"]["corrupt"], 1);
     let table = deployment.claim(&["verify", name]);
@@ -218,7 +221,8 @@ fn verify_shows_its_progress_on_a_terminal() {
         kafka.bootstrap()
     );
     std::fs::write(&file, yaml).unwrap();
-    // `verify` starts up to 32 reads and each takes a second, so a progress update is due at the 33rd ticket.
+    // `verify` starts up to 32 reads and each takes a second, so a progress update is due at the
+    // 33rd ticket.
     let output = std::process::Command::new(sizegate_test_support::toolchain::installed("python3"))
         .args([
             "-c",
@@ -274,7 +278,8 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
     deployment
         .bucket()
         .put(&nobodys.replace(name, "gone"), "of a topic that is gone");
-    // Both objects are reported once they are older than the grace period. moto's timestamps have a resolution of one second.
+    // Both objects are reported once they are older than the grace period. moto's timestamps have a
+    // resolution of one second.
     let found = eventually(
         HANG_TIMEOUT,
         "both objects are older than the grace period",
@@ -313,7 +318,8 @@ fn orphans_reports_unreferenced_objects_older_than_the_grace_period() {
 fn doctor_checks_each_store_operation_and_reports_unsuitable_topics() {
     for server in Server::ALL {
         let deployment = deploy(server);
-        // The test brokers retain records indefinitely, so set both settings to Kafka's default of 7 days.
+        // The test brokers retain records indefinitely, so set both settings to Kafka's default of
+        // 7 days.
         let week = [("retention.ms", "604800000"), ("segment.ms", "604800000")];
         deployment.create_topic("-fine", 1, &week);
         let fine = deployment.json(&["doctor"], 0);
@@ -368,7 +374,8 @@ fn doctor_checks_each_store_operation_and_reports_unsuitable_topics() {
 
 #[test]
 fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
-    // Both servers are needed, because moto accepts any credentials and s3s-fs accepts any bucket name.
+    // Both servers are needed, because moto accepts any credentials and s3s-fs accepts any bucket
+    // name.
     let deployment = deploy(Server::S3sFs);
     let moto = deploy(Server::Moto);
     let with = |deployment: &Deployment, from: &str, to: &str| {
@@ -403,8 +410,8 @@ fn doctor_reports_wrong_credentials_a_missing_bucket_and_a_bad_endpoint() {
     );
 }
 
-/// Without `s3:ListBucket`, S3 reports a missing object as AccessDenied. The proxy then cannot tell that the object is lost, so
-/// the partition would be blocked indefinitely.
+/// Without `s3:ListBucket`, S3 reports a missing object as AccessDenied. The proxy then cannot tell
+/// that the object is lost, so the partition would be blocked indefinitely.
 #[test]
 fn doctor_reports_a_missing_list_permission() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -494,7 +501,8 @@ fn a_gcs_store_holds_values_and_doctor_reports_its_credential_errors() {
     google.set_persistent_fault("PUT", Some(Fault::Error(401, "AuthenticationRequired")));
     let refused = doctor(&google.google_yaml(), 1);
     assert!(refused.contains("Provide valid credentials"), "{refused}");
-    // Each of these options is invalid: a missing service account file, a key that is not JSON, and a malformed URL.
+    // Each of these options is invalid: a missing service account file, a key that is not JSON, and
+    // a malformed URL.
     for (option, words) in [
         ("service_account: /no/such/file.json", "/no/such/file.json"),
         ("service_account_key: 'no json'", "claim_check.store"),

@@ -1,9 +1,10 @@
-//! Tests a crash of the proxy at each step of producing and consuming. No ticket may be left without its object, and a record
-//! may be skipped only if it is in the fallback topic.
+//! Tests a crash of the proxy at each step of producing and consuming. No ticket may be left
+//! without its object, and a record may be skipped only if it is in the fallback topic.
 //!
-//! Each test blocks the proxy at the chosen step and then sends SIGKILL, so the proxy needs no test hook. The test blocks it
-//! with either an unresponsive store or a relay in front of a real broker. `CLAIM_KILLS=100` kills the proxy 100 times at each
-//! step. The tests in the `offload` and `redeem` modules kill it at arbitrary moments instead.
+//! Each test blocks the proxy at the chosen step and then sends SIGKILL, so the proxy needs no test
+//! hook. The test blocks it with either an unresponsive store or a relay in front of a real broker.
+//! `CLAIM_KILLS=100` kills the proxy 100 times at each step. The tests in the `offload` and
+//! `redeem` modules kill it at arbitrary moments instead.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,7 +41,8 @@ fn kill(mut sizegate: Sizegate) {
 enum Producing {
     /// The store has written both objects, but has not acknowledged them.
     ObjectWritten,
-    /// The store has acknowledged one object. The other is not written yet, so the proxy has not sent the tickets.
+    /// The store has acknowledged one object. The other is not written yet, so the proxy has not
+    /// sent the tickets.
     ObjectAcknowledged,
     /// The proxy has sent the Produce request with the tickets, but the broker has not received it.
     TicketsSent,
@@ -49,7 +51,8 @@ enum Producing {
 }
 
 impl Producing {
-    /// Returns two counts after a crash at this step: the objects in the store, and the batches on the broker.
+    /// Returns two counts after a crash at this step: the objects in the store, and the batches on
+    /// the broker.
     const fn leaves(self) -> (usize, i64) {
         match self {
             Self::ObjectAcknowledged => (1, 0),
@@ -100,7 +103,8 @@ impl Producer {
                 .s3
                 .set_persistent_fault("PUT", Some(Fault::HangAfterProcessing)),
             Producing::ObjectAcknowledged => {
-                // The first upload succeeds. The second gets no response, however often it is retried.
+                // The first upload succeeds. The second gets no response, however often it is
+                // retried.
                 self.s3.set_persistent_fault("PUT", Some(Fault::Silence));
                 self.s3.script("PUT", [Fault::NoFault]);
             }
@@ -122,8 +126,8 @@ impl Producer {
                     || {
                         let there = self.s3.objects() - before;
                         let acknowledged = acknowledged() - acknowledged_before;
-                        // Wait until both uploads have reached the store. The fault is cleared after the kill, so an upload
-                        // that arrived later would succeed.
+                        // Wait until both uploads have reached the store. The fault is cleared
+                        // after the kill, so an upload that arrived later would succeed.
                         let are_seen = self.s3.request_count("PUT") - puts_before >= 2;
                         (are_seen && there == step.leaves().0 && acknowledged == created)
                             .then_some(())
@@ -145,7 +149,8 @@ fn killed_while_producing(step: Producing) {
         topic: kafka.topic("claims", 1, &[]),
         sent: Vec::new(),
     };
-    // Each new process first receives the batch that was in flight at the previous crash, as if the producer retried it.
+    // Each new process first receives the batch that was in flight at the previous crash, as if the
+    // producer retried it.
     let mut again: Option<Part> = None;
     for round in 0..=rounds() {
         let sizegate = producer.start();
@@ -210,18 +215,21 @@ fn a_crash_before_the_tickets_are_acknowledged_duplicates_no_retried_record() {
 /// A step of skipping a record whose object is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Consuming {
-    /// The proxy has found that the object is missing, and is about to read the existing records of the fallback topic.
+    /// The proxy has found that the object is missing, and is about to read the existing records of
+    /// the fallback topic.
     Lost,
     /// The proxy has sent the fallback record, but the broker has not received it.
     FallbackSent,
     /// The broker has appended the fallback record, but the proxy has not received the response.
     FallbackTaken,
-    /// The broker has acknowledged the fallback record, but the consumer may not have received its Fetch response.
+    /// The broker has acknowledged the fallback record, but the consumer may not have received its
+    /// Fetch response.
     FallbackAcknowledged,
 }
 
 impl Consuming {
-    /// Returns how many copies of the lost record are in the fallback topic after a crash at this step.
+    /// Returns how many copies of the lost record are in the fallback topic after a crash at this
+    /// step.
     const fn leaves(self) -> usize {
         match self {
             Self::Lost | Self::FallbackSent => 0,
@@ -285,7 +293,8 @@ impl Consumer {
             for bytes in batches(&partition.records.clone().unwrap_or_default()) {
                 let header = BatchHeader::read(&bytes).unwrap();
                 let decoded = RecordBatchDecoder::decode(&mut bytes.clone()).unwrap();
-                // The record of a filler, which passes skipped records, precedes the requested offset.
+                // The record of a filler, which passes skipped records, precedes the requested
+                // offset.
                 for record in decoded.records.iter().filter(|it| it.offset >= self.next) {
                     let value = record.value.as_ref().unwrap();
                     self.seen.insert(record.offset, sha256(value));
@@ -314,8 +323,8 @@ fn killed_while_consuming(step: Consuming) {
         seen: BTreeMap::new(),
     };
     let pairs = match step {
-        // A process reads the fallback topic only once, so it reaches this step only for its first lost record. Every round
-        // therefore uses the same record.
+        // A process reads the fallback topic only once, so it reaches this step only for its first
+        // lost record. Every round therefore uses the same record.
         Consuming::Lost => 1,
         _ => rounds(),
     };
@@ -346,7 +355,8 @@ fn killed_while_consuming(step: Consuming) {
         let request = one_batch(&consumer.topic, at);
         let mut connection = Connection::open(sizegate.bootstrap());
         std::thread::scope(|scope| {
-            // On a busy machine, the proxy may send an empty response before it has looked up the object.
+            // On a busy machine, the proxy may send an empty response before it has looked up the
+            // object.
             let asking = scope.spawn(move || {
                 loop {
                     connection.send(&request, 12);
@@ -381,7 +391,8 @@ fn killed_while_consuming(step: Consuming) {
     let sizegate = consumer.start();
     let end = i64::try_from(values.len()).unwrap();
     consumer.read_to(&sizegate, end);
-    // Each lost record is in the fallback topic exactly once, because a new process reads that topic before it writes.
+    // Each lost record is in the fallback topic exactly once, because a new process reads that
+    // topic before it writes.
     let lost = (0..end).step_by(2);
     let fallen: Vec<usize> = lost.map(|offset| consumer.fallen(offset)).collect();
     assert!(

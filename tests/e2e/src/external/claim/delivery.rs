@@ -1,5 +1,5 @@
-//! Provides the shared setup for the delivery tests. They check that the claim check never loses a record, leaks a ticket or
-//! stalls a consumer.
+//! Provides the shared setup for the delivery tests. They check that the claim check never loses a
+//! record, leaks a ticket or stalls a consumer.
 
 mod lifecycle;
 mod losses;
@@ -33,7 +33,8 @@ use crate::external::claim::redeem::{Ask, sha256};
 
 pub(crate) const SECRET: &str = "a secret of thirty-two bytes, yes";
 
-/// Returns a `claim_check` section with the key `k1`. `store` is the YAML that configures the store.
+/// Returns a `claim_check` section with the key `k1`. `store` is the YAML that configures the
+/// store.
 pub(crate) fn claim_check(store: &str) -> String {
     format!("claim_check:\n{store}  keys: [{{id: k1, secret: '{SECRET}'}}]\n  grace: 1s\n")
 }
@@ -74,8 +75,8 @@ impl Replica {
         fs::rename(next, self.dir.join("sizegate.yaml")).unwrap();
     }
 
-    /// Writes a new configuration and waits until it is applied. Triggers two reloads, because the first one to finish may have
-    /// read the old file.
+    /// Writes a new configuration and waits until it is applied. Triggers two reloads, because the
+    /// first one to finish may have read the old file.
     pub(crate) fn reload(&mut self, yaml: &str) {
         self.write(yaml);
         for _ in 0..2 {
@@ -88,8 +89,8 @@ impl Replica {
         }
     }
 
-    /// Kills the process and starts a new one at the same addresses, with the configuration `yaml`. No in-memory state
-    /// survives.
+    /// Kills the process and starts a new one at the same addresses, with the configuration `yaml`.
+    /// No in-memory state survives.
     pub(crate) fn replace(&mut self, yaml: &str) {
         self.stop_with_signal("KILL");
         self.write(yaml);
@@ -121,7 +122,8 @@ impl Drop for Replica {
     }
 }
 
-/// Produces each value in a batch of its own, retrying as a client does, and returns the digests by offset.
+/// Produces each value in a batch of its own, retrying as a client does, and returns the digests by
+/// offset.
 pub(crate) fn produce(
     proxy: &Sizegate,
     topic: &Topic,
@@ -153,7 +155,8 @@ pub(crate) struct Received {
     pub(crate) headers: BTreeMap<String, String>,
 }
 
-/// Decodes the complete batches in `records`. Returns the records from offset `from` on, and the next offset to fetch.
+/// Decodes the complete batches in `records`. Returns the records from offset `from` on, and the
+/// next offset to fetch.
 pub(crate) fn decode(mut records: Bytes, from: i64) -> (Vec<Received>, i64) {
     let mut received = Vec::new();
     let mut next = from;
@@ -215,8 +218,9 @@ pub(crate) fn read(proxy: &Sizegate, topic: &Topic, end: usize) -> Digests {
     digests
 }
 
-/// Asserts that partition 0 is held, which means that the proxy neither delivers nor skips a record. Fetches until a log line
-/// contains all of `words`, and then fetches twice more. Returns that log line.
+/// Asserts that partition 0 is held, which means that the proxy neither delivers nor skips a
+/// record. Fetches until a log line contains all of `words`, and then fetches twice more. Returns
+/// that log line.
 pub(crate) fn assert_held(proxy: &Sizegate, topic: &Topic, words: &[&str]) -> String {
     let mut connection = Connection::open(proxy.bootstrap());
     let mut fetch_nothing = || {

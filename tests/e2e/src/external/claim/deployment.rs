@@ -1,5 +1,5 @@
-//! Provides a claim check deployment for tests: its cluster, stores and configuration, and helpers that run commands against
-//! it.
+//! Provides a claim check deployment for tests: its cluster, stores and configuration, and helpers
+//! that run commands against it.
 
 use std::fs::File;
 use std::path::Path;
@@ -15,7 +15,8 @@ pub const KEYS: &str = "[{id: k1, secret: 'a secret of thirty-two bytes, yes'}]"
 /// Topic settings for a retention of one week, which is within the default `claim_check.retention`.
 pub const WEEK: [(&str, &str); 2] = [("retention.ms", "604800000"), ("segment.ms", "604800000")];
 
-/// A cluster, its stores and a configuration. A clone shares the stores and the proxy, and has its own configuration.
+/// A cluster, its stores and a configuration. A clone shares the stores and the proxy, and has its
+/// own configuration.
 #[derive(Clone)]
 pub struct Deployment {
     pub kafka: &'static Kafka,
@@ -56,7 +57,8 @@ impl Deployment {
         }
     }
 
-    /// Returns a deployment with two folder stores: one for `lifetime: age`, and one for `lifetime: reference`.
+    /// Returns a deployment with two folder stores: one for `lifetime: age`, and one for
+    /// `lifetime: reference`.
     pub fn with_both_stores(kafka: &'static Kafka, stem: &str) -> Self {
         let mut deployment = Self::new(kafka, stem, Store::folder());
         deployment.stores = both_stores(&deployment.store, &deployment.reference);
@@ -91,7 +93,8 @@ impl Deployment {
         format!("claim_check:\n{stores}  keys: {keys}\n{options}")
     }
 
-    /// Returns the proxy's configuration. The `claim_check` section comes last, so callers can append settings to it.
+    /// Returns the proxy's configuration. The `claim_check` section comes last, so callers can
+    /// append settings to it.
     pub fn policy(&self) -> String {
         format!("{}\n{}", self.rules, self.claim_check())
     }

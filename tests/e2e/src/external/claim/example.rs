@@ -1,5 +1,6 @@
-//! Tests the example reader, `examples/read_tickets.py`, with the specification's test vectors and with real tickets. The
-//! reader bypasses sizegate and connects directly to the broker and the store.
+//! Tests the example reader, `examples/read_tickets.py`, with the specification's test vectors and
+//! with real tickets. The reader bypasses sizegate and connects directly to the broker and the
+//! store.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,7 +22,8 @@ use sizegate_test_support::{
 
 const SIGNING_KEY: &str = "the-signing-key-of-the-example-tests";
 
-/// Runs a Python program from the repository with the examples' dependencies. S3 requests go to `endpoint`.
+/// Runs a Python program from the repository with the examples' dependencies. S3 requests go to
+/// `endpoint`.
 fn python(program: &str, arguments: &[&str], endpoint: Option<&str>) -> CommandOutput {
     let mut command = Command::new(script("install/python-env.sh", &["examples"]));
     command.arg("-B").arg(repo().join(program)).args(arguments);
@@ -73,7 +75,8 @@ fn specification_vectors() -> Value {
     serde_json::from_str(block.split_once("```").unwrap().0).unwrap()
 }
 
-/// Asserts that every case has its expected result, and that no invalid ticket causes a read from the store.
+/// Asserts that every case has its expected result, and that no invalid ticket causes a read from
+/// the store.
 fn assert_vectors_pass(vectors: &Value) {
     let file = new_dir("vectors").join("vectors.json");
     fs::write(&file, vectors.to_string()).unwrap();
@@ -87,7 +90,8 @@ fn assert_vectors_pass(vectors: &Value) {
     for (case, outcome) in cases.iter().zip(outcomes) {
         assert_eq!(outcome["result"], case["result"], "{case}\n{outcome}");
         assert_eq!(outcome["value"], case["value"], "{case}");
-        // An invalid case has no object key, so this assertion also checks that the store was not read for it.
+        // An invalid case has no object key, so this assertion also checks that the store was not
+        // read for it.
         assert_eq!(outcome["reads"][0], case["key"], "{case}");
         assert_eq!(outcome["reads"][2], case["marker"], "{case}");
     }
@@ -141,8 +145,8 @@ impl Offloaded {
         yaml.split_whitespace().nth(1).unwrap().to_owned()
     }
 
-    /// Runs the reader against the broker. The arguments in `more` may override the topic and the key, or add stores and
-    /// trusted origins.
+    /// Runs the reader against the broker. The arguments in `more` may override the topic and the
+    /// key, or add stores and trusted origins.
     fn read_from(&self, addresses: &[&str], more: &[&str]) -> CommandOutput {
         let bootstrap = self.kafka.bootstrap();
         let yaml = self.store.yaml();
@@ -219,8 +223,8 @@ fn malformed_tickets_are_invalid_and_oversized_output_is_corrupt() {
         cases.push(valid);
     }
 
-    // The signature does not cover `encSize`, so the ticket stays valid when that field changes. Replace the object with a
-    // small zstd frame that decompresses to far more than `size`.
+    // The signature does not cover `encSize`, so the ticket stays valid when that field changes.
+    // Replace the object with a small zstd frame that decompresses to far more than `size`.
     let frame = compress(Codec::Zstd, &vec![0; 1 << 19]);
     let mut ticket: Value = serde_json::from_str(bomb["ticket"].as_str().unwrap()).unwrap();
     assert!(frame.len() as u64 <= ticket["size"].as_u64().unwrap());

@@ -1,5 +1,5 @@
-//! Compares the cost of reading an offloaded topic with the cost of reading a topic without a rule. The cost is measured in
-//! Fetch requests and bytes.
+//! Compares the cost of reading an offloaded topic with the cost of reading a topic without a rule.
+//! The cost is measured in Fetch requests and bytes.
 
 use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
@@ -59,7 +59,8 @@ struct Cost {
     bytes: usize,
 }
 
-/// Reads from `offsets` up to `end` in each partition. Returns the cost, and the records of each response.
+/// Reads from `offsets` up to `end` in each partition. Returns the cost, and the records of each
+/// response.
 fn read(proxy: &Replica, topic: &Topic, mut offsets: Vec<i64>, end: i64) -> (Cost, Vec<Bytes>) {
     let mut connection = Connection::open(proxy.bootstrap());
     let mut cost = Cost::default();
@@ -104,7 +105,8 @@ fn ordinary_records_after_a_ticket_need_as_many_requests_and_bytes_as_without_th
     let [with_rule, without_rule] = topics.each_ref().map(|topic| {
         send(&mut connection, topic, 0, &large);
         (0..160).for_each(|_| send(&mut connection, topic, 0, &ordinary));
-        // The first read fills the value cache, so that no measured response is sent without the value.
+        // The first read fills the value cache, so that no measured response is sent without the
+        // value.
         read(&proxy, topic, vec![0], 1);
         read(&proxy, topic, vec![0], 8001).0
     });
@@ -129,7 +131,8 @@ fn a_backlog_in_many_partitions_needs_as_many_requests_and_bytes_as_without_the_
         (0..4 * PARTITIONS).for_each(|n| send(&mut connection, &topic, n % PARTITIONS, &records));
         read(&proxy, &topic, vec![0; PARTITIONS], 80).0
     });
-    // The proxy raises a connection's fetch limit gradually, so the first two responses are smaller.
+    // The proxy raises a connection's fetch limit gradually, so the first two responses are
+    // smaller.
     assert_within(125, with_rule.requests - 2, without_rule.requests);
     assert_within(125, with_rule.bytes, without_rule.bytes);
 }
@@ -208,14 +211,15 @@ fn a_redeemed_batch_keeps_its_header_and_a_codec_that_the_consumer_reads() {
     }
 }
 
-/// Returns a gzip batch that contains no ticket, but has the same header as `stored`, including the length and the CRC.
+/// Returns a gzip batch that contains no ticket, but has the same header as `stored`, including the
+/// length and the CRC.
 fn imitation(stored: &[u8]) -> Bytes {
     let member = compress(Codec::Gzip, &Record::value("small").encode(0));
     let mut forged = [&stored[..61], &member].concat();
     // Decoders ignore the padding after a gzip member.
     forged.resize(stored.len(), 0);
-    // Choose the modification time in the gzip header so that the batch has the required CRC. The CRC is linear in the bits of
-    // that time, so Gaussian elimination finds it.
+    // Choose the modification time in the gzip header so that the batch has the required CRC. The
+    // CRC is linear in the bits of that time, so Gaussian elimination finds it.
     let mut crc_with = |time: u32| {
         forged[65..69].copy_from_slice(&time.to_be_bytes());
         crc32c::crc32c(&forged[21..])

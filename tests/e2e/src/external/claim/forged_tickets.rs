@@ -1,4 +1,5 @@
-//! Tests two cases of redeeming: values that together exceed the memory budget, and tickets in aborted transactions.
+//! Tests two cases of redeeming: values that together exceed the memory budget, and tickets in
+//! aborted transactions.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -22,8 +23,8 @@ use sizegate_ticket::{Digest, OpenBatch, offset_delta};
 
 use crate::claim_hostile::{budget, sizegate};
 
-/// Returns the number of 5 MiB values to produce. For a long run, set `CLAIM_VALUES=2000` and `CLAIM_BUDGET_MIB=256`, and
-/// point `SIZEGATE_BIN` at a release build.
+/// Returns the number of 5 MiB values to produce. For a long run, set `CLAIM_VALUES=2000` and
+/// `CLAIM_BUDGET_MIB=256`, and point `SIZEGATE_BIN` at a release build.
 fn many() -> u64 {
     env_number("CLAIM_VALUES", 24)
 }
@@ -117,7 +118,8 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
         .arg("large", 100)
         .arg("pad", PAD)
         .run();
-    // The broker acknowledges a commit before it writes the transaction marker, so wait for the marker.
+    // The broker acknowledges a commit before it writes the transaction marker, so wait for the
+    // marker.
     eventually(HANG_TIMEOUT, "the last marker", || {
         let stored = fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
         let last = BatchHeader::read(&batches(&stored).pop()?).unwrap();
@@ -148,7 +150,8 @@ fn read_committed_does_not_redeem_the_tickets_of_an_aborted_transaction() {
         kafka.latest_offset(&format!("{}.claim.missing", topic.name), 0),
         0
     );
-    // A `read_uncommitted` consumer does need the aborted value, so its record goes to the fallback topic.
+    // A `read_uncommitted` consumer does need the aborted value, so its record goes to the fallback
+    // topic.
     let output = Program::java("ReadAll", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)

@@ -1,5 +1,5 @@
-//! Provides the shared setup for the tests of `claim gc` and `claim erase`. They cover both stores, compacted topics, trusted
-//! copies and mirrors.
+//! Provides the shared setup for the tests of `claim gc` and `claim erase`. They cover both stores,
+//! compacted topics, trusted copies and mirrors.
 
 mod compaction;
 mod doubts;
@@ -32,8 +32,9 @@ use crate::external::claim::redeem::{Ask, open, seen, sha256};
 
 const OPTIONS: &str = "  grace: 1s\n  layout: content\n";
 
-/// Starts a proxy with both stores. Topics whose names start with `STEM-age` use `lifetime: age`, and those that start with
-/// `STEM-ref` use `lifetime: reference`. `STEM` is the deployment's `stem`.
+/// Starts a proxy with both stores. Topics whose names start with `STEM-age` use `lifetime: age`,
+/// and those that start with `STEM-ref` use `lifetime: reference`. `STEM` is the deployment's
+/// `stem`.
 fn deploy() -> Deployment {
     let mut deployment = Deployment::with_both_stores(Kafka::shared(LATEST_KAFKA), "collect");
     deployment.options = OPTIONS.to_owned();
@@ -53,14 +54,16 @@ impl Deployment {
         send(&self.proxy().bootstrap(), topic, record);
     }
 
-    /// Makes the objects older than `claim_check.retention`, runs `claim gc --apply` and returns its report.
+    /// Makes the objects older than `claim_check.retention`, runs `claim gc --apply` and returns
+    /// its report.
     fn collect(&self, yaml: &str, flags: &[&str]) -> Value {
         self.age_by_days(30);
         claim(yaml, &[&["gc", "--apply"], flags].concat(), 0)
     }
 }
 
-/// Returns the mirror cluster. Unrelated tests must not use this cluster, because `gc` reads every topic in it.
+/// Returns the mirror cluster. Unrelated tests must not use this cluster, because `gc` reads every
+/// topic in it.
 fn mirror_cluster() -> &'static Kafka {
     static MIRROR: LazyLock<Kafka> = LazyLock::new(|| {
         Kafka::start(
@@ -85,7 +88,8 @@ fn rules(stem: &str) -> String {
     )
 }
 
-/// Returns the `claim_check` section that [`deploy`] uses, with the given stores instead of its own.
+/// Returns the `claim_check` section that [`deploy`] uses, with the given stores instead of its
+/// own.
 fn claim_check(age: &Store, reference: &Store) -> String {
     let stores = both_stores(age, reference);
     format!("claim_check:\n{stores}  keys: {KEYS}\n{OPTIONS}")
@@ -113,8 +117,8 @@ fn in_trash(object: &Path) -> PathBuf {
     trash.join(object.file_name().unwrap())
 }
 
-/// Asserts the exact contents of a store. `in_place` lists the values outside the trash, and `trashed` lists those inside it.
-/// Values are identified by their seeds.
+/// Asserts the exact contents of a store. `in_place` lists the values outside the trash, and
+/// `trashed` lists those inside it. Values are identified by their seeds.
 #[track_caller]
 fn assert_holds(store: &Store, in_place: &[u64], trashed: &[u64]) {
     let found = store.keys().into_iter().map(|key| {
@@ -139,7 +143,8 @@ fn send(address: &str, topic: &Topic, record: Record) {
     });
 }
 
-/// Reads partition 0 from the offset `from` to its end. `address` may be that of a broker or a proxy.
+/// Reads partition 0 from the offset `from` to its end. `address` may be that of a broker or a
+/// proxy.
 fn read(address: &str, topic: &Topic, from: i64) -> Vec<(i64, Record)> {
     let end = admin::latest_offset(address, &topic.name, 0);
     let mut connection = Connection::open(address);

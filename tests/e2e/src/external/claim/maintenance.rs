@@ -1,5 +1,5 @@
-//! Tests the `claim` commands under faults and misconfiguration. Each command must report the cause, and must not delete an
-//! object that may be in use.
+//! Tests the `claim` commands under faults and misconfiguration. Each command must report the
+//! cause, and must not delete an object that may be in use.
 
 mod doctor;
 pub(crate) mod gateway;
@@ -75,7 +75,8 @@ fn send(address: &str, topic: &Topic, record: Record) {
     assert_eq!(responses[0].code, 0, "{:?}", responses[0].text);
 }
 
-/// Returns the `claim_*` findings of `check --cluster` that name either this topic or no topic at all.
+/// Returns the `claim_*` findings of `check --cluster` that name either this topic or no topic at
+/// all.
 fn claim_findings(yaml: &str, topic: &Topic) -> Vec<Value> {
     let found = sizegate(&["check", "--cluster", "--output", "json"], yaml).json();
     let all = found["findings"].as_array().unwrap().iter();

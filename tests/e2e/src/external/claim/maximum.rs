@@ -1,4 +1,5 @@
-//! Tests `offload.max_bytes`: the proxy, observe mode, `explain` and `scan` agree, and nothing is uploaded.
+//! Tests `offload.max_bytes`: the proxy, observe mode, `explain` and `scan` agree, and nothing is
+//! uploaded.
 
 use std::fs;
 
@@ -13,7 +14,8 @@ const MAX_BYTES: usize = 2 << 20;
 const MAXIMUM: &str = ", max_bytes: 2MiB";
 const MESSAGE_TOO_LARGE: i16 = 10;
 
-/// Sends a value after one that is only above the threshold, and returns the error code and message.
+/// Sends a value after one that is only above the threshold, and returns the error code and
+/// message.
 fn send(sizegate: &Sizegate, topic: &Topic, value_bytes: usize, codec: Codec) -> (i16, String) {
     let records = [Record::filled(100_000), Record::filled(value_bytes)];
     let part = Part::new(topic, batch(records).codec(codec).build());

@@ -1,5 +1,5 @@
-//! Tests tickets that MirrorMaker 2 copies directly to a second cluster. They must be redeemed there only if their origin is
-//! trusted.
+//! Tests tickets that MirrorMaker 2 copies directly to a second cluster. They must be redeemed
+//! there only if their origin is trusted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,8 +44,8 @@ impl MirrorMaker {
         )
     }
 
-    /// Starts MirrorMaker with the given cluster aliases. `settings` override the default properties, and `TARGET` in them is
-    /// replaced by the target cluster's alias.
+    /// Starts MirrorMaker with the given cluster aliases. `settings` override the default
+    /// properties, and `TARGET` in them is replaced by the target cluster's alias.
     pub(crate) fn start_with(
         source: &'static Kafka,
         target: &'static Kafka,
@@ -105,7 +105,8 @@ impl MirrorMaker {
         })
     }
 
-    /// Stops MirrorMaker. Returns a function that deletes the topics that MirrorMaker created on the shared brokers.
+    /// Stops MirrorMaker. Returns a function that deletes the topics that MirrorMaker created on
+    /// the shared brokers.
     pub(crate) fn stop(self) -> impl FnOnce() {
         drop(self.running);
         move || {
@@ -134,7 +135,8 @@ fn received(sizegate: &Sizegate, topic: &Topic, records: usize) -> Vec<String> {
     digests.map(str::to_owned).collect()
 }
 
-/// Asserts that sizegate delivers none of `originals` from a topic, and that its log names the setting to change.
+/// Asserts that sizegate delivers none of `originals` from a topic, and that its log names the
+/// setting to change.
 fn assert_untrusted(sizegate: &Sizegate, topic: &Topic, originals: &[String]) {
     let mut connection = Connection::open(sizegate.bootstrap());
     let mut seen = BTreeMap::new();
@@ -187,7 +189,8 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     let prefix = mirror.east.clone();
     let delete_topics = mirror.stop();
 
-    // The second cluster has the stores and the source cluster's key, but that is not enough. It must also trust the origin.
+    // The second cluster has the stores and the source cluster's key, but that is not enough. It
+    // must also trust the origin.
     let redeem =
         |topics: &str| format!("rules: [{{name: copies, topics: ['{topics}'], action: redeem}}]");
     west.rules = redeem(&format!("{prefix}.*"));
@@ -209,8 +212,8 @@ fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
     assert_eq!(received(&sizegate, &table_copy, values.len()), originals);
     assert_untrusted(&sizegate, &undeclared_copy, &large);
 
-    // MirrorMaker has copied each topic's retention settings. Those settings suit the lifetime of the topic's objects, so
-    // `check` reports no findings.
+    // MirrorMaker has copied each topic's retention settings. Those settings suit the lifetime of
+    // the topic's objects, so `check` reports no findings.
     for copy in [&scans_copy, &table_copy] {
         let findings = west.findings(&copy.name);
         assert!(findings.is_empty(), "{findings:?}");

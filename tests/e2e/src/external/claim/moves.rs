@@ -1,5 +1,5 @@
-//! Tests that a ticket stays valid when its store moves, and when it is copied to a topic that trusts its origin. Also tests
-//! erasing a ticket's value.
+//! Tests that a ticket stays valid when its store moves, and when it is copied to a topic that
+//! trusts its origin. Also tests erasing a ticket's value.
 
 mod erasure;
 mod origins;
@@ -54,7 +54,8 @@ impl StoredTicket {
     }
 }
 
-/// Produces one batch, and retries after retriable errors. Returns the error code and message of the final response.
+/// Produces one batch, and retries after retriable errors. Returns the error code and message of
+/// the final response.
 fn send(address: String, topic: &Topic, records: Vec<Record>) -> (i16, String) {
     let mut connection = Connection::open(address);
     let sent = batch(records).build();
@@ -78,7 +79,8 @@ fn first_from(proxy: &Sizegate, topic: &Topic, offset: i64) -> Received {
     })
 }
 
-/// Waits until a replica has listed its stores. Until then, the replica inspects every topic for tickets.
+/// Waits until a replica has listed its stores. Until then, the replica inspects every topic for
+/// tickets.
 fn wait_for_listings(proxy: &Sizegate) {
     let labels = [("operation", "list"), ("outcome", "ok")];
     eventually(HANG_TIMEOUT, "the listings", || {

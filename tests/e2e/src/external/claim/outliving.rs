@@ -1,4 +1,5 @@
-//! Tests that no value is offloaded to an object that expires before its record, and that the predictions agree with the proxy.
+//! Tests that no value is offloaded to an object that expires before its record, and that the
+//! predictions agree with the proxy.
 
 mod config_gate;
 mod members;
@@ -80,7 +81,8 @@ fn explained(deployment: &Deployment, topic: &Topic, value_bytes: usize) -> (i32
     )
 }
 
-/// Returns the text of what observe mode reports about an oversized value, which it stores unchanged.
+/// Returns the text of what observe mode reports about an oversized value, which it stores
+/// unchanged.
 fn observed(deployment: &Deployment, topic: &Topic) -> String {
     let observing = Sizegate::start(
         deployment.kafka,

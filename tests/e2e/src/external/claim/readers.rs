@@ -1,5 +1,5 @@
-//! Tests redeeming with special readers: Kafka Streams, Kafka Connect, and consumers that rebalance or pause. Also covers
-//! topics with LogAppendTime, compacted batches and old Fetch versions.
+//! Tests redeeming with special readers: Kafka Streams, Kafka Connect, and consumers that rebalance
+//! or pause. Also covers topics with LogAppendTime, compacted batches and old Fetch versions.
 
 use std::collections::BTreeMap;
 
@@ -127,8 +127,8 @@ fn a_group_that_rebalances_reads_every_original() {
 
 #[test]
 fn a_consumer_that_pauses_and_resumes_reads_every_original() {
-    // The broker's version does not matter for this behaviour. The test uses Kafka 3.9 to also cover a real consumer on that
-    // version.
+    // The broker's version does not matter for this behaviour. The test uses Kafka 3.9 to also
+    // cover a real consumer on that version.
     let kafka = Kafka::shared("3.9.1");
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
@@ -180,7 +180,8 @@ fn a_redeemed_batch_keeps_its_log_append_time() {
             (fetched.len() > 100_000).then_some(fetched)
         });
         let read = BatchHeader::read(&fetched).unwrap();
-        // Bit 3 of the attributes selects LogAppendTime. When it is set, the batch's maximum timestamp applies to every record.
+        // Bit 3 of the attributes selects LogAppendTime. When it is set, the batch's maximum
+        // timestamp applies to every record.
         assert_eq!(read.attributes & 0b1000, 0b1000);
         assert_eq!(read.attributes, stored.attributes);
         assert_eq!(read.max_timestamp_ms, stored.max_timestamp_ms);
@@ -200,8 +201,8 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     let configs = [
         ("cleanup.policy", "compact"),
         ("min.cleanable.dirty.ratio", "0.001"),
-        // The broker rolls segments based on record timestamps. With LogAppendTime, those timestamps come from the broker's
-        // clock, so `segment.ms` takes effect.
+        // The broker rolls segments based on record timestamps. With LogAppendTime, those
+        // timestamps come from the broker's clock, so `segment.ms` takes effect.
         ("segment.ms", "100"),
         ("message.timestamp.type", "LogAppendTime"),
     ];
@@ -214,7 +215,8 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
         vec![large("a", 641), large("b", 642), large("c", 643)],
     );
     produce(&sizegate, &topic, 0, vec![large("c", 644)]);
-    // Writing more records rolls the segment, and the log cleaner compacts all segments before the active one.
+    // Writing more records rolls the segment, and the log cleaner compacts all segments before the
+    // active one.
     let first = eventually(
         HANG_TIMEOUT,
         "the first batch has lost its last record",
@@ -234,8 +236,8 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
         (open(&first).parts().count() == 2).then_some(first)
     });
     assert_eq!(BatchHeader::read(&fetched).unwrap().last_offset_delta, 2);
-    // Read the topic with raw Fetch requests, and then with a real consumer. If the last offset delta were wrong, the real
-    // consumer would fetch the same batch forever.
+    // Read the topic with raw Fetch requests, and then with a real consumer. If the last offset
+    // delta were wrong, the real consumer would fetch the same batch forever.
     let end = kafka.latest_offset(&topic.name, 0);
     let mut next = 0;
     let mut seen = BTreeMap::new();
@@ -261,7 +263,8 @@ fn consumers_advance_past_a_batch_whose_last_record_was_compacted_away() {
     }
 }
 
-/// Returns a Fetch request for partition 0 in version 3, which has neither sessions nor an isolation level.
+/// Returns a Fetch request for partition 0 in version 3, which has neither sessions nor an
+/// isolation level.
 fn fetch_3(topic: &Topic) -> Vec<u8> {
     let mut body = Vec::new();
     body.extend(1i16.to_be_bytes()); // Fetch

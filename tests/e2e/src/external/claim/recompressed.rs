@@ -1,5 +1,5 @@
-//! Tests that a value stays readable when another encoder replaces its compressed object, as a replica with another version of
-//! zstd would.
+//! Tests that a value stays readable when another encoder replaces its compressed object, as a
+//! replica with another version of zstd would.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 

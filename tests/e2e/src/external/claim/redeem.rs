@@ -1,5 +1,5 @@
-//! Tests consuming through a proxy that redeems. Consumers must receive the produced bytes within their fetch limits, and a
-//! record may be skipped only if it is in the fallback topic.
+//! Tests consuming through a proxy that redeems. Consumers must receive the produced bytes within
+//! their fetch limits, and a record may be skipped only if it is in the fallback topic.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -164,8 +164,8 @@ pub fn open(bytes: &Bytes) -> OpenBatch {
     OpenBatch::open(bytes, u64::MAX, &mut Decoders::new()).unwrap()
 }
 
-/// Clears the base offset and the leader epoch, because the broker sets them. The checksum does not cover these fields, so it
-/// stays valid.
+/// Clears the base offset and the leader epoch, because the broker sets them. The checksum does not
+/// cover these fields, so it stays valid.
 fn without_brokers_own(batch: &[u8]) -> Vec<u8> {
     let mut batch = batch.to_vec();
     batch[..8].fill(0);
@@ -192,7 +192,8 @@ fn every_fetch_version_returns_the_produced_records_byte_for_byte() {
         assert_eq!(response[0].code, 0, "{codec}: {:?}", response[0].text);
         for version in 4..=18 {
             let fetched = eventually(HANG_TIMEOUT, "the whole batch", || {
-                // On a busy machine, the proxy may respond before it has read all values from the store.
+                // On a busy machine, the proxy may respond before it has read all values from the
+                // store.
                 let fetched = batches(&Ask::at(version, 0).send(&mut connection, &topic));
                 let last = fetched
                     .first()
@@ -254,7 +255,8 @@ fn readers() -> Vec<(&'static str, Program)> {
     ]
 }
 
-/// Returns the offset and SHA-256 of each record in a consumer's output. Asserts that no record has the ticket header.
+/// Returns the offset and SHA-256 of each record in a consumer's output. Asserts that no record has
+/// the ticket header.
 pub fn seen(lines: &[Value]) -> Vec<(i64, String)> {
     let records = lines.iter().filter(|line| line.get("sha256").is_some());
     records
@@ -277,7 +279,8 @@ fn real_consumers_receive_the_original_values() {
     let topic = kafka.topic("claims", 1, &[]);
     let mut connection = Connection::open(sizegate.bootstrap());
     let mut expected = Vec::new();
-    // Produce batches of several records, with and without compression. Together they exceed the size of one response.
+    // Produce batches of several records, with and without compression. Together they exceed the
+    // size of one response.
     for round in 0..6u64 {
         let sizes = [300_000, 100, 2_000_000, 70_000, 1_000_000, 10];
         let values = sizes
@@ -322,7 +325,8 @@ fn real_consumers_receive_the_original_values() {
     }
 }
 
-/// A record in the fallback topic, with its key, its error class, and its original topic, partition and offset.
+/// A record in the fallback topic, with its key, its error class, and its original topic, partition
+/// and offset.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fallen {
     pub key: String,
@@ -330,7 +334,8 @@ pub struct Fallen {
     pub at: (String, i32, i64),
 }
 
-/// Returns the records in a topic's fallback topic. Asserts that each has a ticket, the ticket header and an error message.
+/// Returns the records in a topic's fallback topic. Asserts that each has a ticket, the ticket
+/// header and an error message.
 pub fn fallen(kafka: &Kafka, topic: &Topic) -> Vec<Fallen> {
     let name = format!("{}.claim.missing", topic.name);
     let mut all = Vec::new();
@@ -372,8 +377,8 @@ pub fn with_fallback(kafka: &Kafka, configs: &[(&str, &str)]) -> Topic {
 /// A short grace period, so that a missing object is soon treated as lost.
 pub const SOON: &str = "  grace: 1s\n";
 
-/// Produces five values of 307,206 bytes each, in a single batch if `together` is set. Then deletes the object of the second
-/// value and corrupts the object of the fourth.
+/// Produces five values of 307,206 bytes each, in a single batch if `together` is set. Then deletes
+/// the object of the second value and corrupts the object of the fourth.
 fn five_events(
     kafka: &Kafka,
     folder: &Folder,
@@ -446,8 +451,9 @@ fn missing_and_corrupt_values_go_to_the_fallback_topic_and_the_others_are_delive
     }
 }
 
-/// Fetches from partition 0, starting at offset `from`, and adds each value's SHA-256 to `seen`. `responses` is the number of
-/// Fetch requests to send. Returns the next offset, or `None` if the connection fails.
+/// Fetches from partition 0, starting at offset `from`, and adds each value's SHA-256 to `seen`.
+/// `responses` is the number of Fetch requests to send. Returns the next offset, or `None` if the
+/// connection fails.
 pub fn consume(
     connection: &mut Connection,
     topic: &Topic,
@@ -458,8 +464,8 @@ pub fn consume(
     consume_at(12, connection, topic, from, responses, seen)
 }
 
-/// Fetches as [`consume`] does, with the given Fetch version. From version 13, requests use the topic id. The broker may not
-/// know that id yet, so UNKNOWN_TOPIC_ID (100) is ignored.
+/// Fetches as [`consume`] does, with the given Fetch version. From version 13, requests use the
+/// topic id. The broker may not know that id yet, so UNKNOWN_TOPIC_ID (100) is ignored.
 pub fn consume_at(
     version: i16,
     connection: &mut Connection,
@@ -554,7 +560,8 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
         let response = connection.produce(9, -1, &[Part::new(&topic, sent)]);
         assert_eq!(response[0].code, 0);
     }
-    // Replace the store's folder with a file. Every read then fails with an error other than "not found".
+    // Replace the store's folder with a file. Every read then fails with an error other than "not
+    // found".
     let aside = folder.0.with_extension("aside");
     fs::rename(&folder.0, &aside).unwrap();
     fs::write(&folder.0, "not a folder").unwrap();
@@ -584,7 +591,8 @@ fn a_store_outage_holds_consumers_until_the_store_recovers() {
     assert_eq!(fallen(kafka, &topic).len(), 0);
 }
 
-/// Returns the number of times that the crash test kills the proxy. Set `CLAIM_KILLS=100` for a long run.
+/// Returns the number of times that the crash test kills the proxy. Set `CLAIM_KILLS=100` for a
+/// long run.
 fn rounds() -> u64 {
     env_number("CLAIM_KILLS", 5)
 }
@@ -625,7 +633,8 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
     };
     for round in 0..rounds() {
         let mut sizegate = folder.start(kafka, "  grace: 10ms\n");
-        // Connect before spawning the thread, because the thread may not start until after the kill.
+        // Connect before spawning the thread, because the thread may not start until after the
+        // kill.
         let mut connection = Connection::open(sizegate.bootstrap());
         std::thread::scope(|scope| {
             let from = next;
@@ -649,11 +658,13 @@ fn a_crash_while_redeeming_skips_only_records_that_are_in_the_fallback_topic() {
         });
         assert_nothing_skipped(next, &seen);
         if next == end {
-            // Read from the start again. A fallback record may be written twice, but must never be missing.
+            // Read from the start again. A fallback record may be written twice, but must never be
+            // missing.
             next = 0;
         }
     }
-    // On a busy machine, every proxy may be killed before it delivers a record. So start one more proxy and read to the end.
+    // On a busy machine, every proxy may be killed before it delivers a record. So start one more
+    // proxy and read to the end.
     let sizegate = folder.start(kafka, "  grace: 10ms\n");
     let mut connection = Connection::open(sizegate.bootstrap());
     eventually(HANG_TIMEOUT, "the end of the partition", || {
@@ -710,7 +721,8 @@ fn a_share_group_is_refused_where_it_would_lose_records() {
 fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_session() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
-    // Other tests create families on the shared broker. Disable family detection, so that they do not affect this test.
+    // Other tests create families on the shared broker. Disable family detection, so that they do
+    // not affect this test.
     let yaml = format!("families: {{detect: false}}\n{}", folder.yaml(""));
     let sizegate = Sizegate::start(kafka, &yaml);
     let topics = [kafka.topic("claims", 1, &[]), kafka.topic("claims", 1, &[])];
@@ -742,7 +754,8 @@ fn incremental_fetches_are_redeemed_and_another_connection_cannot_use_the_sessio
         let begun = connection.ask(&full, version);
         assert_eq!(begun.error_code, 0);
         assert_ne!(begun.session_id, 0);
-        // Add the second topic with an incremental request, which does not list the first topic again.
+        // Add the second topic with an incremental request, which does not list the first topic
+        // again.
         let mut more = ask(kafka.latest_offset(&topics[1].name, 0)).request(&topics[1]);
         more.session_id = begun.session_id;
         more.session_epoch = 1;
@@ -800,7 +813,8 @@ fn followers_and_unselected_clients_do_not_receive_original_values() {
         let fetched = response.responses[0].partitions[0].records.clone();
         let fetched = fetched.unwrap_or_default();
         if replica >= 0 {
-            // The broker's response to a fake follower may vary, but it must never contain the original value.
+            // The broker's response to a fake follower may vary, but it must never contain the
+            // original value.
             assert!(fetched.len() < 4_000);
         } else {
             assert_eq!(fetched.len() == sent.len(), is_original, "{client_id}");
@@ -821,7 +835,8 @@ fn a_response_is_truncated_to_the_fetch_limits_and_every_record_still_arrives() 
         let response = connection.produce(9, -1, &[Part::new(&topic, sent)]);
         assert_eq!(response[0].code, 0);
     }
-    // The cases are a low partition limit, a low response limit, and a limit below the size of the first record.
+    // The cases are a low partition limit, a low response limit, and a limit below the size of the
+    // first record.
     for (partition_bytes, max_bytes, most) in [
         (500_000, 50 << 20, 2),
         (50 << 20, 700_000, 3),

@@ -1,6 +1,6 @@
-//! Tests the loss and recovery of values from end to end, with a folder and with S3. The test produces five records, deletes
-//! one object and corrupts another. Both affected records go to the fallback topic, and are redriven after their objects are
-//! restored.
+//! Tests the loss and recovery of values from end to end, with a folder and with S3. The test
+//! produces five records, deletes one object and corrupts another. Both affected records go to the
+//! fallback topic, and are redriven after their objects are restored.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -73,7 +73,8 @@ impl Story {
         assert_eq!(response[0].code, 0, "{:?}", response[0].text);
     }
 
-    /// Reads `records` records in a new consumer group. Returns each record's key and SHA-256, and the committed offset.
+    /// Reads `records` records in a new consumer group. Returns each record's key and SHA-256, and
+    /// the committed offset.
     fn read(&self, program: Program, records: usize) -> (Vec<(String, String)>, i64) {
         let output = program
             .arg("bootstrap", self.sizegate.bootstrap())
@@ -186,7 +187,8 @@ fn tell(store: Store) {
         "{again:?}"
     );
     assert_eq!(story.kafka.latest_offset(topic, 0), 9);
-    // A replica skips a lost value for ten seconds before it looks again. A new one finds the restored objects at once.
+    // A replica skips a lost value for ten seconds before it looks again. A new one finds the
+    // restored objects at once.
     story.sizegate = Sizegate::start(story.kafka, &yaml(&story.store));
     let expected = [1, 2, 3, 4, 5, 2, 4].map(|n| story.event(n)).to_vec();
     for (name, program) in readers() {
@@ -227,7 +229,8 @@ fn a_record_of_an_aborted_transaction_is_never_redriven() {
         topic,
         events: Vec::new(),
     };
-    // This consumer uses `read_uncommitted`, so the proxy also writes the aborted record to the fallback topic.
+    // This consumer uses `read_uncommitted`, so the proxy also writes the aborted record to the
+    // fallback topic.
     let consumer =
         Program::java("Originals", LATEST_KAFKA).arg("bootstrap", story.sizegate.bootstrap());
     consumer

@@ -1,4 +1,5 @@
-//! Tests that the `config` gate, the commands, the page's data and the margin's metric agree about retention.
+//! Tests that the `config` gate, the commands, the page's data and the margin's metric agree about
+//! retention.
 
 use regex::Regex;
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
-//! Tests tickets that cannot be redeemed. The tests check when a record goes to the fallback topic, when its partition is held,
-//! and how often store requests are retried.
+//! Tests tickets that cannot be redeemed. The tests check when a record goes to the fallback topic,
+//! when its partition is held, and how often store requests are retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -76,7 +76,8 @@ fn replicas_write_a_fallback_record_once_and_again_after_the_topic_is_recreated(
     let third = folder.start(kafka, SOON);
     assert_eq!(read(&third, &topic, 3).len(), 2);
     assert_eq!(fallen(kafka, &topic).len(), 1);
-    // Recreate the topic with the same records at the same offsets. The lost record needs a new fallback record.
+    // Recreate the topic with the same records at the same offsets. The lost record needs a new
+    // fallback record.
     kafka.delete_topic(&topic.name);
     let again = kafka.create_topic(&topic.name, 1, 1, &[]);
     produce(&third, &again, &values);
@@ -231,7 +232,8 @@ fn on_missing_pass_delivers_the_ticket_and_on_corrupt_hold_blocks_the_partition(
         },
     );
     assert_eq!(seen[&2], sha256(&values[2]));
-    // The consumer receives the ticket, with its `x-claim-check` header and the reason in `x-claim-error`.
+    // The consumer receives the ticket, with its `x-claim-check` header and the reason in
+    // `x-claim-error`.
     let fetched = Ask::at(12, 1).send(&mut connection, &topic);
     let passed = open(&batches(&fetched)[0]);
     let (_, parts) = passed.parts().next().unwrap();
@@ -264,8 +266,9 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
     let s3 = S3::start();
     let sizegate = before_scripted(kafka, &s3, "  grace: 2s\n");
     let topic = with_fallback(kafka, &[]);
-    // Produce and read one record at a time. Otherwise the proxy would look up the later objects while it waits for the first.
-    // Those results could expire before they are needed, which would distort the measured delays.
+    // Produce and read one record at a time. Otherwise the proxy would look up the later objects
+    // while it waits for the first. Those results could expire before they are needed, which would
+    // distort the measured delays.
     for (n, end) in [(461, 1), (462, 2), (463, 3)] {
         produce(&sizegate, &topic, &[value(100_000, n)]);
         s3.delete_objects();
@@ -279,7 +282,8 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
         .collect();
     assert_eq!(pauses.len(), 3);
     for pauses in &pauses {
-        // The maximum delay starts at 100 ms and doubles, so about five delays fill the grace period of two seconds.
+        // The maximum delay starts at 100 ms and doubles, so about five delays fill the grace
+        // period of two seconds.
         assert!((1..=8).contains(&pauses.len()), "{pauses:?}");
         // Jitter shortens a delay by at most half, and a busy machine can only lengthen it.
         for (pause, n) in pauses.iter().zip(0..) {
@@ -291,11 +295,13 @@ fn a_missing_object_is_retried_with_exponential_backoff_and_jitter() {
     assert!(pauses[0] != pauses[1] && pauses[1] != pauses[2]);
 }
 
-/// Three consumers fetch the same value, and the download finishes only after their first responses were sent.
+/// Three consumers fetch the same value, and the download finishes only after their first responses
+/// were sent.
 #[test]
 fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
-    // A Fetch response waits at most five seconds for a value, and a store request times out after eight. On a busy machine, an
-    // attempt can exceed those eight seconds, and the test then repeats it.
+    // A Fetch response waits at most five seconds for a value, and a store request times out after
+    // eight. On a busy machine, an attempt can exceed those eight seconds, and the test then
+    // repeats it.
     const IN_TIME: Duration = Duration::from_secs(8);
     let kafka = Kafka::shared(LATEST_KAFKA);
     let s3 = S3::start();
@@ -339,8 +345,8 @@ fn a_slow_download_is_shared_by_consumers_and_serves_their_next_fetch() {
     );
 }
 
-/// The first record goes to the fallback topic because its object is missing. The test then restores the object, and
-/// immediately reads a second record that refers to it.
+/// The first record goes to the fallback topic because its object is missing. The test then
+/// restores the object, and immediately reads a second record that refers to it.
 #[test]
 fn a_restored_object_is_found_immediately_for_the_next_record() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -398,8 +404,8 @@ fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
         arrived(&request);
         (held(&sizegate) == f64::from(PARTITIONS)).then_some(())
     });
-    // Expect one read per partition before the circuit breaker opens, and then about one per backoff interval. Retrying every
-    // partition five times would take 100 reads.
+    // Expect one read per partition before the circuit breaker opens, and then about one per
+    // backoff interval. Retrying every partition five times would take 100 reads.
     let asked: usize = s3.get_times_by_path().values().map(Vec::len).sum();
     assert!(asked <= 50, "{asked}");
     s3.set_persistent_fault("GET", None);
@@ -410,8 +416,8 @@ fn a_missing_bucket_holds_all_partitions_and_limits_retries_to_the_store() {
     );
 }
 
-/// Makes the store's path a symbolic link to `to`. The change must be atomic: if the path briefly did not exist, every object
-/// would appear to be missing.
+/// Makes the store's path a symbolic link to `to`. The change must be atomic: if the path briefly
+/// did not exist, every object would appear to be missing.
 fn link(folder: &Folder, to: &Path) {
     let link = folder.0.with_extension("link");
     std::os::unix::fs::symlink(to, &link).unwrap();
@@ -425,13 +431,15 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
     const LOST: usize = 5;
     let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
-    // A low threshold turns every record into a ticket. The values are small and repeat, so the store stays small.
+    // A low threshold turns every record into a ticket. The values are small and repeat, so the
+    // store stays small.
     let yaml = folder.yaml("  grace: 100ms\n");
     let yaml = yaml.replace(
         "action: offload\n",
         "action: offload\n  offload: {above: 1KiB}\n",
     );
-    // With this budget, the cache holds at most half of the values, so they are read from the store repeatedly.
+    // With this budget, the cache holds at most half of the values, so they are read from the store
+    // repeatedly.
     let sizegate = Sizegate::builder(&kafka.bootstrap())
         .listener("frame_bytes: 2MiB")
         .yaml(&format!("memory: {{budget: 2MiB}}\n{yaml}"))
@@ -452,8 +460,8 @@ fn every_record_is_delivered_or_in_the_fallback_topic_despite_repeated_store_out
     for lost in &values[..LOST] {
         fs::remove_file(folder.object_of(lost)).unwrap();
     }
-    // To simulate an outage, the store's path is linked to a file. Every read then fails with an error other than "not
-    // found".
+    // To simulate an outage, the store's path is linked to a file. Every read then fails with an
+    // error other than "not found".
     let aside = Folder::new();
     let objects = aside.0.join("objects");
     let file = aside.0.join("file");

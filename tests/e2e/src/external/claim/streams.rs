@@ -1,4 +1,5 @@
-//! Tests `lifetime: reference` for topics that keep tickets indefinitely, such as the internal topics of Kafka Streams.
+//! Tests `lifetime: reference` for topics that keep tickets indefinitely, such as the internal
+//! topics of Kafka Streams.
 
 mod application;
 mod lifetimes;
@@ -33,7 +34,8 @@ pub fn rule(name: &str, pattern: &str, lifetime: &str) -> String {
     )
 }
 
-/// Produces one record. A slow store can cause NOT_ENOUGH_REPLICAS (19), so this function retries that error as a client would.
+/// Produces one record. A slow store can cause NOT_ENOUGH_REPLICAS (19), so this function retries
+/// that error as a client would.
 pub fn produce(sizegate: &Sizegate, topic: &Topic, key: &str, value: &[u8]) {
     const NOT_ENOUGH_REPLICAS: i16 = 19;
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;

@@ -1,4 +1,5 @@
-//! Tests how sizegate reports two cases: a batch that the broker refuses, and a client that sends no software name.
+//! Tests how sizegate reports two cases: a batch that the broker refuses, and a client that sends
+//! no software name.
 
 use std::process::Command;
 
@@ -29,7 +30,8 @@ fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_m
     };
     send(batch_of_bytes(1_000).build(), 0);
     send(batch_of_bytes(50_000).build(), 10);
-    // The header declares two records but the batch has one, so the broker returns INVALID_RECORD (87).
+    // The header declares two records but the batch has one, so the broker returns INVALID_RECORD
+    // (87).
     let lie = batch([Record::filled(700)]).codec(Codec::Gzip).count(2);
     send(lie.build(), 87);
     send(batch_of_bytes(1_200).build(), 0);
@@ -71,7 +73,8 @@ fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_m
         1
     );
 
-    // Refused batches count neither towards the largest sizes nor towards the histograms that `suggest` reads.
+    // Refused batches count neither towards the largest sizes nor towards the histograms that
+    // `suggest` reads.
     let view = sizegate.json(&format!("/api/v1/topics?topic={name}"));
     let largest = &view["topics"][0]["largest"];
     assert_eq!(largest["batch_bytes"], 1_200, "{view}");
@@ -106,7 +109,8 @@ fn batches_that_the_broker_refuses_are_attributed_to_it_and_excluded_from_size_m
     let said = String::from_utf8_lossy(&suggested.stdout).into_owned();
     let suggested: Value = serde_json::from_str(&said).unwrap();
     let record = &suggested["topics"][0]["record_bytes"];
-    // This is the minimum that `suggest` proposes. If the refused batch counted, the suggestion would exceed 50,000 bytes.
+    // This is the minimum that `suggest` proposes. If the refused batch counted, the suggestion
+    // would exceed 50,000 bytes.
     assert_eq!(record["bytes"], 16_384, "{said}");
 }
 
@@ -122,7 +126,8 @@ fn clients_without_a_software_name_are_listed_by_client_id() {
         .arg("values", 100)
         .run();
     sent.only("ok", true);
-    // This connection sends no ApiVersions request, so it reports no software name, like segmentio's kafka-go and old clients.
+    // This connection sends no ApiVersions request, so it reports no software name, like
+    // segmentio's kafka-go and old clients.
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.client_id = Some("tinyclient".into());
     let part = Part::new(&topic, batch([Record::filled(10)]).build());

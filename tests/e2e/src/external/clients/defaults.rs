@@ -1,5 +1,5 @@
-//! Tests that clients with default settings can send full batches under every published policy. A policy is published if it is in
-//! a shipped configuration file or in the manual.
+//! Tests that clients with default settings can send full batches under every published policy. A
+//! policy is published if it is in a shipped configuration file or in the manual.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,8 +17,8 @@ const CLIENTS: [&str; 5] = ["java", "librdkafka", "franz", "sarama", "kafkajs"];
 const RECORDS: i64 = 4_000;
 const VALUE_BYTES: usize = 500;
 
-/// Extracts the policy from a configuration: its `limits`, `rules` and `families` sections. Removes comments, and moves each
-/// section to the top level.
+/// Extracts the policy from a configuration: its `limits`, `rules` and `families` sections. Removes
+/// comments, and moves each section to the top level.
 fn policy_of(yaml: &str) -> String {
     let section = Regex::new(r"^( *)(limits|rules|families):").unwrap();
     let indent_of = |line: &str| line.len() - line.trim_start().len();
@@ -43,7 +43,8 @@ fn policy_of(yaml: &str) -> String {
     policy
 }
 
-/// Returns the published policies without duplicates. Skips those that deliberately limit the batch size or the codecs.
+/// Returns the published policies without duplicates. Skips those that deliberately limit the batch
+/// size or the codecs.
 fn policies() -> BTreeSet<String> {
     let read = |path: &Path| std::fs::read_to_string(programs::repo().join(path)).unwrap();
     let shipped = [

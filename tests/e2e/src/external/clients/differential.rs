@@ -1,7 +1,9 @@
-//! Tests that a request gets the same response directly from a real broker and through sizegate, except for error messages.
+//! Tests that a request gets the same response directly from a real broker and through sizegate,
+//! except for error messages.
 //!
-//! Each case is sent over both paths, to identically configured topics. A probe request follows each case, to show whether the
-//! connection is still alive, closed or hung. A case declares its expected difference with [`Intended`].
+//! Each case is sent over both paths, to identically configured topics. A probe request follows
+//! each case, to show whether the connection is still alive, closed or hung. A case declares its
+//! expected difference with [`Intended`].
 
 #![expect(
     clippy::disallowed_fields,

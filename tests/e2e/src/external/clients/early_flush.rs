@@ -6,8 +6,8 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate};
 const AFFECTED: &str = "3.9.1";
 const RECORDS: i64 = 41;
 
-/// Sends 41 records in one batch, and calls `flush()`. The middle record has 300 kB, and the others are small. Returns the
-/// producer's output, the first refusal and the number of stored records.
+/// Sends 41 records in one batch, and calls `flush()`. The middle record has 300 kB, and the others
+/// are small. Returns the producer's output, the first refusal and the number of stored records.
 fn send(version: &str, rule: &str, settings: &[(&str, &str)]) -> (Value, Value, i64) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("flush", 1, &[]).name;
@@ -42,9 +42,10 @@ fn send(version: &str, rule: &str, settings: &[(&str, &str)]) -> (Value, Value, 
 }
 
 const LIMIT: &str = "limits: {record_bytes: 256KiB}";
-/// Settings under which the producer can save the other records by splitting the refused batch. `batch.size` has its default
-/// value, and the oversized record comes near the end. By then, the producer has learned how well the records compress, so it
-/// puts other records into the same batch. The small buffer makes the producer start sending before it has all records.
+/// Settings under which the producer can save the other records by splitting the refused batch.
+/// `batch.size` has its default value, and the oversized record comes near the end. By then, the
+/// producer has learned how well the records compress, so it puts other records into the same
+/// batch. The small buffer makes the producer start sending before it has all records.
 const SPLIT_HELPS: [(&str, &str); 7] = [
     ("content", "a"),
     ("p.batch.size", "16384"),

@@ -1,5 +1,5 @@
-//! Runs the acceptance steps of the worked example, `config/libraryd.yaml`, with a real Java producer. Each step is
-//! compared with a direct connection.
+//! Runs the acceptance steps of the worked example, `config/libraryd.yaml`, with a real Java
+//! producer. Each step is compared with a direct connection.
 
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{
@@ -30,7 +30,8 @@ fn refusal(output: &Output) -> &str {
     failed["text"].as_str().unwrap()
 }
 
-/// Asserts that `text` is a refusal by sizegate, and that it contains the rule's remedy and `facts`.
+/// Asserts that `text` is a refusal by sizegate, and that it contains the rule's remedy and
+/// `facts`.
 fn assert_ours(text: &str, facts: &str) {
     assert!(
         text.starts_with("sizegate refused library.events-0: "),
@@ -80,7 +81,8 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     send(&direct, &sizes, "random", &[]);
     assert_eq!(stored(), 5, "the broker alone accepts all three");
 
-    // The producer itself rejects a record above the broker's limit, unless its `max.request.size` is raised.
+    // The producer itself rejects a record above the broker's limit, unless its `max.request.size`
+    // is raised.
     let over = 1_100_000;
     let output = send(&guarded, &over.to_string(), "random", &[]);
     let text = refusal(&output);
@@ -90,8 +92,9 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     );
     assert_eq!(output.lines[0]["local"], true);
     let output = send(&guarded, &over.to_string(), "random", &[large_requests]);
-    // The refusal names the `batch` gate, because it is the cheapest check that fails. The batch also exceeds the broker's limit,
-    // but the refusal reports the limit derived from the dead-letter topic, because that one is lower.
+    // The refusal names the `batch` gate, because it is the cheapest check that fails. The batch
+    // also exceeds the broker's limit, but the refusal reports the limit derived from the
+    // dead-letter topic, because that one is lower.
     assert_ours(
         refusal(&output),
         "[gate=batch size_bytes=1100074 limit_bytes=983052 source=family member=library.events-dlt headroom_bytes=65536 ",
@@ -103,7 +106,8 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     );
     assert_eq!(stored(), 5);
 
-    // The broker accepts this record once it is compressed, but sizegate checks the uncompressed value.
+    // The broker accepts this record once it is compressed, but sizegate checks the uncompressed
+    // value.
     let squeezed = [large_requests, ("compression.type", "zstd")];
     let output = send(&direct, &over.to_string(), "a", &[large_requests]);
     assert!(
@@ -118,7 +122,8 @@ fn the_worked_example_enforces_its_limits_on_a_java_producer() {
     );
     let output = send(&guarded, &over.to_string(), "a", &squeezed);
     let text = refusal(&output);
-    // The refusal has the exact size even for compressed data, because a record stores its value's length before the value.
+    // The refusal has the exact size even for compressed data, because a record stores its value's
+    // length before the value.
     assert_ours(
         text,
         "[gate=value size_bytes=1100000 limit_bytes=65536 source=rule rule=library-events ",

@@ -1,4 +1,5 @@
-//! Tests each main feature with one real broker and Kafka's Java client. `make test` runs these tests.
+//! Tests each main feature with one real broker and Kafka's Java client. `make test` runs these
+//! tests.
 
 use serde_json::Value;
 use sizegate_test_support::kafka::{SCRAM_256_USER, SCRAM_512_USER};
@@ -8,12 +9,13 @@ use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate
 use crate::external::claim::delivery::{Replica, offloading};
 use crate::external::claim::redeem::sha256;
 
-/// The bytes that a record adds to a value of about 1,000 bytes, if its key is null. The record length and the value length take
-/// two bytes each, and five other fields take one byte each.
+/// The bytes that a record adds to a value of about 1,000 bytes, if its key is null. The record
+/// length and the value length take two bytes each, and five other fields take one byte each.
 const RECORD_FRAMING_BYTES: usize = 9;
 const BATCH_HEADER_BYTES: usize = 61;
-/// The bytes that the Java producer's size estimate adds to a value of about 1,000 bytes. These are the batch header,
-/// `DefaultRecord.MAX_RECORD_OVERHEAD` (21), and 4 bytes for the key length, the value length and the header count.
+/// The bytes that the Java producer's size estimate adds to a value of about 1,000 bytes. These are
+/// the batch header, `DefaultRecord.MAX_RECORD_OVERHEAD` (21), and 4 bytes for the key length, the
+/// value length and the header count.
 const ESTIMATE_OVERHEAD_BYTES: usize = BATCH_HEADER_BYTES + 21 + 4;
 
 fn kafka() -> &'static Kafka {
@@ -43,7 +45,8 @@ fn producer(proxy: &Sizegate, topic: &Topic, sizes: &[usize]) -> Program {
         .arg("values", list(sizes))
 }
 
-/// Runs a producer and asserts that its first `accepted` records are stored, and that sizegate refuses the next one.
+/// Runs a producer and asserts that its first `accepted` records are stored, and that sizegate
+/// refuses the next one.
 fn assert_refused_after(accepted: usize, producer: Program, facts: &str) {
     let output = producer.run();
     for record in 0..accepted {
@@ -160,7 +163,8 @@ fn the_config_gate_refuses_a_topic_limit_above_the_rules_maximum() {
 fn a_family_refuses_a_record_that_its_dead_letter_topic_could_not_store() {
     let main = unique("java");
     let topic = kafka().create_topic(&main, 1, 1, &[]);
-    // Subtracting the default headroom of 65,536 bytes leaves a limit of 1,000 bytes for the main topic.
+    // Subtracting the default headroom of 65,536 bytes leaves a limit of 1,000 bytes for the main
+    // topic.
     kafka().create_topic(
         &format!("{main}-dlt"),
         1,

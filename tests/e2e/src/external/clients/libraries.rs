@@ -1,5 +1,6 @@
-//! Tests how each client library handles a refused batch of five records. Either the middle record or the batch as a whole is too
-//! large. These tests verify the behaviour described in docs/reference/clients.md.
+//! Tests how each client library handles a refused batch of five records. Either the middle record
+//! or the batch as a whole is too large. These tests verify the behaviour described in
+//! docs/reference/clients.md.
 
 use std::sync::OnceLock;
 
@@ -7,8 +8,9 @@ use serde_json::Value;
 use sizegate_test_support::programs::Output;
 use sizegate_test_support::{Kafka, Program, Sizegate, Topic};
 
-/// The rules, by topic prefix. `guilty*` limits a record to 2,000 bytes. `large*` limits a record to 20,000 bytes, which is
-/// more than a Java producer's default `batch.size`. `whole*` limits a batch to 2,000 bytes.
+/// The rules, by topic prefix. `guilty*` limits a record to 2,000 bytes. `large*` limits a record
+/// to 20,000 bytes, which is more than a Java producer's default `batch.size`. `whole*` limits a
+/// batch to 2,000 bytes.
 const RULES: &str = r#"
 rules:
   - {name: guilty, topics: ["guilty*"], limits: {batch_bytes: none, record_bytes: 2000}}
@@ -20,7 +22,8 @@ rules:
 const ONE_GUILTY: &str = "100,100,3000,100,100";
 /// The value sizes of five records that each fit the limit of `whole*`, but exceed it together.
 const NONE_GUILTY: &str = "500,500,500,500,500";
-/// [`ONE_GUILTY`] and [`NONE_GUILTY`], each paired with the prefix of the topics on which it is refused.
+/// [`ONE_GUILTY`] and [`NONE_GUILTY`], each paired with the prefix of the topics on which it is
+/// refused.
 const BOTH: [(&str, &str); 2] = [("guilty", ONE_GUILTY), ("whole", NONE_GUILTY)];
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
@@ -42,7 +45,8 @@ fn run(program: Program, topic: &Topic, values: &str) -> Output {
         .run()
 }
 
-/// Sends `values` with the Java producer, followed by one small record. The long `linger.ms` puts `values` into one batch.
+/// Sends `values` with the Java producer, followed by one small record. The long `linger.ms` puts
+/// `values` into one batch.
 fn java(version: &str, topic: &Topic, values: &str) -> Output {
     let program = Program::java("SendSizes", version)
         .arg("p.linger.ms", 10_000)
@@ -50,7 +54,8 @@ fn java(version: &str, topic: &Topic, values: &str) -> Output {
     run(program, topic, values)
 }
 
-/// Sends `values` with a Python producer. One small record goes first, to initialize the producer's state, and two more follow.
+/// Sends `values` with a Python producer. One small record goes first, to initialize the producer's
+/// state, and two more follow.
 fn python(client: &str, idempotent: bool, topic: &Topic, values: &str) -> Output {
     let program = Program::python("produce.py")
         .arg("client", client)
@@ -81,8 +86,8 @@ fn records(output: &Output) -> Vec<&Value> {
     lines
 }
 
-/// Returns `+` for each delivered record and `-` for each failed one. Asserts that the number of stored records
-/// equals the number of delivered ones.
+/// Returns `+` for each delivered record and `-` for each failed one. Asserts that the number of
+/// stored records equals the number of delivered ones.
 fn fates(output: &Output, topic: &Topic) -> String {
     let fates: String = records(output)
         .iter()
@@ -125,7 +130,8 @@ fn our_text(topic: &Topic) -> String {
     format!("sizegate refused {}-0: ", topic.name)
 }
 
-/// Checks that the log and `/api/v1/refusals` have the refusal's text, which the client may not show.
+/// Checks that the log and `/api/v1/refusals` have the refusal's text, which the client may not
+/// show.
 fn is_in_log_and_api(topic: &Topic) {
     let sizegate = pair().1;
     sizegate.log_line(&[&our_text(topic), "error_code=10"]);
@@ -133,7 +139,8 @@ fn is_in_log_and_api(topic: &Topic) {
     assert!(status == 200 && body.contains(&our_text(topic)), "{body}");
 }
 
-/// Asserts that every failed record has this `exception` class. Its message must contain `words` and must not mention sizegate.
+/// Asserts that every failed record has this `exception` class. Its message must contain `words`
+/// and must not mention sizegate.
 fn all_say_only(output: &Output, exception: &str, words: &str) {
     for (class, text) in failures(output) {
         assert_eq!(class, exception);
@@ -301,8 +308,9 @@ fn kafkajs_fails_the_whole_send_and_if_idempotent_silently_loses_a_later_record(
         is_in_log_and_api(&topic);
     }
 
-    // The broker accepted partition 0 of the second send. kafkajs treats the whole send as failed and reuses the sequence
-    // numbers of partition 0, so the broker discards the third send as a duplicate.
+    // The broker accepted partition 0 of the second send. kafkajs treats the whole send as failed
+    // and reuses the sequence numbers of partition 0, so the broker discards the third send as a
+    // duplicate.
     let two = topic("guilty-kafkajs");
     let output = send(&two, true, "0:100,1:100;0:100,1:3000;0:100");
     let fates = [0, 1, 2].map(|n| output.only("send", n)["ok"].clone());

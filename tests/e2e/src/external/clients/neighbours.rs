@@ -1,4 +1,5 @@
-//! Tests how an oversized record affects a producer's other records. The producer has default settings and a full pipeline.
+//! Tests how an oversized record affects a producer's other records. The producer has default
+//! settings and a full pipeline.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ const POSITIONS: [usize; 3] = [10, 1_500, 2_990];
 /// The columns of the manual's table.
 const ACTIONS: [&str; 5] = ["reject", "divert", "placeholder", "offload", "observe"];
 
-/// Starts a proxy with one rule per action. Each rule applies to the topics whose names start with its action's name.
+/// Starts a proxy with one rule per action. Each rule applies to the topics whose names start with
+/// its action's name.
 fn proxy(store: &Store) -> Sizegate {
     let rules = ACTIONS.map(|name| {
         let action = name.replace("placeholder", "divert, divert: {placeholder: PLACEHOLDER}");
@@ -101,7 +103,8 @@ fn send_in_any_order(
         let latest = refusals.find(|refusal| refusal["topic"] == topic);
         latest.cloned().unwrap_or_default()
     };
-    // A producer with acks=0 reports no failures, so take the number of lost records from the refusal.
+    // A producer with acks=0 reports no failures, so take the number of lost records from the
+    // refusal.
     let lost = || match refusal() {
         refusal if failed == 0 && action == "reject" => {
             refusal["records"].as_u64().unwrap_or(0) as usize
@@ -148,7 +151,8 @@ fn send_in_any_order(
 }
 
 impl Outcome {
-    /// Asserts that the outcome matches a cell of the manual's table, for an oversized record at the index `large`.
+    /// Asserts that the outcome matches a cell of the manual's table, for an oversized record at
+    /// the index `large`.
     fn assert_is(&self, cell: &str, large: usize, case: &str) {
         let Self {
             missing,
@@ -167,8 +171,8 @@ impl Outcome {
             "Stored" => missing.is_empty(),
             "Diverted" | "Fails alone" => *missing == [large] && placeholders.is_empty(),
             "Replaced" => *missing == [large] && *placeholders == [large],
-            // These outcomes are the same here: with `together`, franz-go has one batch, so no other is waiting. Without it,
-            // the linger can end that batch early on a busy machine.
+            // These outcomes are the same here: with `together`, franz-go has one batch, so no
+            // other is waiting. Without it, the linger can end that batch early on a busy machine.
             "Its batch fails" | "Its batch and those waiting fail" => {
                 lacks_its_batch() && *failed == missing.len()
             }
@@ -318,7 +322,8 @@ fn java_loses_only_the_records_that_fill_a_batch_of_their_own() {
     }
 }
 
-/// Sends the requests itself, because a real producer does not reliably have a later batch in flight when a refusal arrives.
+/// Sends the requests itself, because a real producer does not reliably have a later batch in
+/// flight when a refusal arrives.
 #[test]
 fn later_batches_wait_only_for_a_batch_that_will_be_split() {
     let kafka = Kafka::shared(VERSION);
@@ -327,7 +332,8 @@ fn later_batches_wait_only_for_a_batch_that_will_be_split() {
     let mixed = &[10, 5_000][..];
     let large = &[5_000][..];
     let small = &[10][..];
-    // Each step has an epoch, a sequence number, the sizes of the values and the expected error code.
+    // Each step has an epoch, a sequence number, the sizes of the values and the expected error
+    // code.
     for (software, steps) in [
         (
             "apache-kafka-java",

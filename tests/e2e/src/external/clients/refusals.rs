@@ -1,5 +1,5 @@
-//! Tests refusals with real clients and real brokers. Covers sizes at a limit and one byte either side of it, and batches in
-//! which only some records are oversized.
+//! Tests refusals with real clients and real brokers. Covers sizes at a limit and one byte either
+//! side of it, and batches in which only some records are oversized.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -46,7 +46,8 @@ fn refusals(output: &Output) -> Vec<&str> {
         .collect()
 }
 
-/// Returns a producer for each client library whose program accepts the `values` and `together` arguments.
+/// Returns a producer for each client library whose program accepts the `values` and `together`
+/// arguments.
 fn senders(version: &str) -> Vec<(&'static str, Program)> {
     vec![
         ("Java", Program::java("SendSizes", version)),
@@ -86,7 +87,8 @@ fn every_client_is_accepted_at_the_limit_and_refused_one_byte_above_it() {
         assert_eq!(kafka.latest_offset(&topic.name, 0), 3, "{client}");
         let shown = refusals(&output)[0];
         if ["Java", "kafka-python"].contains(&client) {
-            // The other clients discard the response's error message, whether it comes from sizegate or from the broker.
+            // The other clients discard the response's error message, whether it comes from
+            // sizegate or from the broker.
             assert!(
                 shown.contains(&format!("sizegate refused {}-0: ", topic.name)),
                 "{client}: {shown}"
@@ -168,7 +170,8 @@ fn an_older_java_client_fails_fast_instead_of_splitting_a_batch_forever() {
         .arg("p.batch.size", 16_384)
         .run();
     assert_eq!(fates(&output), [false; 15], "{output:?}");
-    // Without sizegate, this client sends thousands of batches until `delivery.timeout.ms` (60 s here) expires.
+    // Without sizegate, this client sends thousands of batches until `delivery.timeout.ms` (60 s
+    // here) expires.
     let refused = sizegate.metrics().sum(
         "produce_batches_total",
         &[("topic", &topic.name), ("verdict", "refused")],

@@ -1,4 +1,5 @@
-//! Tests that Kafka's features work through sizegate, which changes only addresses. Uses real clients and real brokers.
+//! Tests that Kafka's features work through sizegate, which changes only addresses. Uses real
+//! clients and real brokers.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, OnceLock};
@@ -22,7 +23,8 @@ fn pair(version: &str) -> (&'static Kafka, &'static Sizegate) {
     (kafka, &proxies[version])
 }
 
-/// Returns three brokers and a proxy in front of them. The lock serializes the tests, because they stop or add brokers.
+/// Returns three brokers and a proxy in front of them. The lock serializes the tests, because they
+/// stop or add brokers.
 fn trio() -> MutexGuard<'static, (Kafka, Sizegate)> {
     static TRIO: OnceLock<Mutex<(Kafka, Sizegate)>> = OnceLock::new();
     let start = || {
@@ -85,8 +87,8 @@ fn a_transaction_with_a_record_too_large_can_be_aborted_and_the_next_one_commits
         }
         let large = output.only("transaction", "large");
         assert_eq!(large["exception"], "RecordTooLargeException", "{large}");
-        // sizegate forwards a transactional batch even if it exceeds a learned limit, because only the broker
-        // knows the transaction's state.
+        // sizegate forwards a transactional batch even if it exceeds a learned limit, because only
+        // the broker knows the transaction's state.
         let text = large["text"].as_str().unwrap();
         let judged = format!(
             "sizegate forwarded a batch for {}-0, but the broker refused it: ",
@@ -237,8 +239,8 @@ fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password()
             "admin: {{sasl: {{mechanism: SCRAM-SHA-512, username: {user}, password: {password}}}}}"
         ))
         .start();
-    // Retry until sizegate enforces the topic's limit. On a newly started broker, the control plane's login may take longer than
-    // sizegate waits for that limit.
+    // Retry until sizegate enforces the topic's limit. On a newly started broker, the control
+    // plane's login may take longer than sizegate waits for that limit.
     eventually(HANG_TIMEOUT, "sizegate refuses the batch", || {
         let mut connection = Connection::open(sizegate.node(1));
         connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
@@ -284,7 +286,8 @@ fn plain_and_scram_logins_pass_through_and_the_broker_rejects_a_wrong_password()
         "{}",
         output.stderr
     );
-    // Without its own credentials, sizegate learns topic ids from the responses to clients, and its rules still apply.
+    // Without its own credentials, sizegate learns topic ids from the responses to clients, and its
+    // rules still apply.
     let blind = Sizegate::builder(&kafka.sasl_bootstrap())
         .yaml("rules: [{name: small, topics: [sasl-*], limits: {record_bytes: 3000}}]")
         .start_unready();

@@ -1,4 +1,5 @@
-//! Tests kafka-go, which uses `acks=0` by default and therefore neither sees a refusal nor resends a batch.
+//! Tests kafka-go, which uses `acks=0` by default and therefore neither sees a refusal nor resends
+//! a batch.
 
 use std::time::Duration;
 

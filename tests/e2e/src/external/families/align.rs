@@ -1,6 +1,6 @@
-//! Tests `sizegate align` against real brokers. The command must plan its changes, raise limits only up to `--ceiling`,
-//! never lower a limit, and verify the result. Also tests how `align`, `check`, `explain` and the proxy behave when
-//! permissions are missing.
+//! Tests `sizegate align` against real brokers. The command must plan its changes, raise limits
+//! only up to `--ceiling`, never lower a limit, and verify the result. Also tests how `align`,
+//! `check`, `explain` and the proxy behave when permissions are missing.
 
 use serde_json::{Value, json};
 use sizegate_test_support::command::{CommandOutput, kafka_tool};
@@ -157,7 +157,8 @@ fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     the_command_that_explain_prints_aligns(&kafka);
     align_plans_for_the_ticket_size_if_the_main_topic_offloads(&kafka);
 
-    // After alignment, the dead-letter topic accepts the main topic's largest batch plus the full headroom.
+    // After alignment, the dead-letter topic accepts the main topic's largest batch plus the full
+    // headroom.
     let sizegate = Sizegate::start(&kafka, &format!("families: {families}"));
     let mut connection = Connection::open(sizegate.bootstrap());
     let response = connection.produce(
@@ -168,9 +169,9 @@ fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     assert_eq!(response[0].code, 0, "{response:?}");
 }
 
-/// Asserts how `align` sizes a member whose main topic offloads. If the member stores tickets, it needs only a small
-/// limit, regardless of the main topic's limit. If it stores redeemed originals, `align` plans no change, because they
-/// can have any size.
+/// Asserts how `align` sizes a member whose main topic offloads. If the member stores tickets, it
+/// needs only a small limit, regardless of the main topic's limit. If it stores redeemed originals,
+/// `align` plans no change, because they can have any size.
 fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
     kafka.create_topic("loans", 1, 1, &[("max.message.bytes", "20000000")]);
     kafka.create_topic("loans-dlt", 1, 1, &[("max.message.bytes", "100000")]);
@@ -183,8 +184,8 @@ fn align_plans_for_the_ticket_size_if_the_main_topic_offloads(kafka: &Kafka) {
         )
     };
     let align = |yaml: &str| command::sizegate(&["align", "--output", "json"], yaml);
-    // The member must fit the largest value that is not offloaded (64 KiB), an allowance for the key and headers (64
-    // KiB), the record's overhead, the batch header and the headroom.
+    // The member must fit the largest value that is not offloaded (64 KiB), an allowance for the
+    // key and headers (64 KiB), the record's overhead, the batch header and the headroom.
     let ticket = 65_536 + 65_536 + 36 + 61 + 65_536;
     let expected = [(
         "loans-dlt".to_owned(),
@@ -275,7 +276,8 @@ fn findings(ran: &CommandOutput) -> Vec<(String, Vec<String>)> {
         .collect()
 }
 
-/// Asserts that `check --cluster` does not flag the overrides that `align` set, and that the remaining findings can be ignored.
+/// Asserts that `check --cluster` does not flag the overrides that `align` set, and that the
+/// remaining findings can be ignored.
 fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Kafka) {
     let family = "{main: orders, retry: ['{main}-retry-*'], dead_letter: [orders-dlt]WRITER}";
     let yaml = |writer: &str, more: &str| {
@@ -289,7 +291,8 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
         let arguments = [&["check", "--cluster"], arguments].concat();
         command::sizegate(&arguments, yaml)
     };
-    // The Java producer's estimate for the largest record is 10,000,014 bytes, and the headroom adds 65,536.
+    // The Java producer's estimate for the largest record is 10,000,014 bytes, and the headroom
+    // adds 65,536.
     let needed = "10065550";
     let found = check(&yaml("", ""), &["--output", "json"]);
     let json = found.json();
@@ -316,13 +319,14 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
     for gone in ["family_member_too_small", "family_writer_too_small"] {
         assert!(of(gone).is_empty(), "{gone}: {left:?}");
     }
-    // orders-dlt and orders-retry-1 have exactly the limit that their family needs, so they are not flagged.
-    // orders-retry-0 is flagged, because it has about twice that limit.
+    // orders-dlt and orders-retry-1 have exactly the limit that their family needs, so they are not
+    // flagged. orders-retry-0 is flagged, because it has about twice that limit.
     assert_eq!(
         of("override_above_broker"),
         ["orders", "orders-retry-0", "payments", "payments-dlt"]
     );
-    // With detection enabled, the override that `align --detected` set on payments-dlt is not flagged either.
+    // With detection enabled, the override that `align --detected` set on payments-dlt is not
+    // flagged either.
     let detecting = known.replace("detect: false, ", "");
     let detected = findings(&check(&detecting, &["--output", "json"]));
     let about = |rule: &str| {
@@ -356,7 +360,8 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
     assert_eq!(check(&known, &words(&some)).code, FINDINGS);
     some.push("--ignore=override_above_broker:payments*".to_owned());
     assert_eq!(check(&known, &words(&some)).code, FINE);
-    // The configuration can also ignore findings, with a reason. An entry that matches no finding is reported.
+    // The configuration can also ignore findings, with a reason. An entry that matches no finding
+    // is reported.
     let entries: Vec<String> = rules
         .iter()
         .map(|rule| format!("- {{finding: {rule}, reason: it is meant so}}"))
@@ -386,8 +391,9 @@ fn check_accepts_aligned_topics_and_remaining_findings_can_be_ignored(kafka: &Ka
     assert!(wrong.err.contains("`override_above_broker`"), "{wrong:?}");
 }
 
-/// Asserts that one run of `align` aligns a chain of families. `chain-b` is a member of one family and the main topic
-/// of another, so raising its limit also requires raising the limit of `chain-c`.
+/// Asserts that one run of `align` aligns a chain of families. `chain-b` is a member of one family
+/// and the main topic of another, so raising its limit also requires raising the limit of
+/// `chain-c`.
 fn a_chain_of_families_is_aligned_in_one_go(kafka: &Kafka) {
     kafka.create_topic("chain-a", 1, 1, &[("max.message.bytes", "3000000")]);
     kafka.create_topic("chain-b", 1, 1, &[]);
@@ -413,7 +419,8 @@ fn a_chain_of_families_is_aligned_in_one_go(kafka: &Kafka) {
         (again.code, &*again.out),
         (FINE, "All families are aligned. No changes are needed.\n")
     );
-    // With `batch_bytes: none`, the broker enforces the batch limit. `align` must not treat that as an unreadable limit.
+    // With `batch_bytes: none`, the broker enforces the batch limit. `align` must not treat that as
+    // an unreadable limit.
     let left_alone = format!(
         "cluster: {{bootstrap_servers: ['{}']}}\nlimits: {{batch_bytes: none}}\nfamilies: {families}\n",
         kafka.bootstrap()
@@ -517,8 +524,8 @@ fn the_command_that_explain_prints_aligns(kafka: &Kafka) {
             "only the advice about the dead-letter producer may remain: {advice:#}"
         );
     }
-    // In an enforced family, the member's limit makes the main topic refuse the record. `explain` then advises raising
-    // the member's limit directly, instead of running `align`.
+    // In an enforced family, the member's limit makes the main topic refuse the record. `explain`
+    // then advises raising the member's limit directly, instead of running `align`.
     let family = "families: {members: [{main: bills, dead_letter: [bills_dead_letter_queue], writer_max_request_size: none}]}\n";
     std::fs::write(&file, format!("{minimal}{family}")).unwrap();
     taken("1048588");
@@ -606,8 +613,8 @@ fn a_members_rule_that_the_headroom_uses_up_is_an_error() {
     }
 }
 
-/// Starts a broker that enforces ACLs. ANONYMOUS, on the plaintext listener, is a superuser. `bob` logs in with SASL
-/// and has no permissions.
+/// Starts a broker that enforces ACLs. ANONYMOUS, on the plaintext listener, is a superuser. `bob`
+/// logs in with SASL and has no permissions.
 fn guarded() -> Kafka {
     let options = KafkaOptions {
         sasl: true,
@@ -699,7 +706,8 @@ fn commands_report_missing_permissions_with_the_acls_that_grant_them() {
         || (proxy.metrics().sum("control_plane_up", &[]) == 1.0).then_some(()),
     );
 
-    // The suggested ACLs are sufficient. Grant the read permissions first, and later the one that `align --apply` needs.
+    // The suggested ACLs are sufficient. Grant the read permissions first, and later the one that
+    // `align --apply` needs.
     grants(&check.out)
         .iter()
         .for_each(|line| grant(&kafka, line));

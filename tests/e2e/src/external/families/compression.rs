@@ -1,4 +1,5 @@
-//! Tests that the proxy warns about a member's compression only if a new record can be too large for the member.
+//! Tests that the proxy warns about a member's compression only if a new record can be too large
+//! for the member.
 
 use sizegate_test_support::batch::Codec;
 use sizegate_test_support::guide::Guide;

@@ -1,5 +1,6 @@
-//! Tests Kafka Connect with default settings and a dead-letter topic. If a record would be too large for Connect's
-//! dead-letter producer, sizegate must refuse it when it is first sent to the connector's input topic.
+//! Tests Kafka Connect with default settings and a dead-letter topic. If a record would be too
+//! large for Connect's dead-letter producer, sizegate must refuse it when it is first sent to the
+//! connector's input topic.
 
 use kafka_protocol::messages::MetadataRequest;
 use sizegate_test_support::guide::Guide;
@@ -36,8 +37,8 @@ impl Pair {
     }
 }
 
-/// Sends random values of these sizes in order, and returns the result of each. The values are not valid JSON, so
-/// Connect treats all of them as dead letters.
+/// Sends random values of these sizes in order, and returns the result of each. The values are not
+/// valid JSON, so Connect treats all of them as dead letters.
 fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> {
     let output = Program::java("SendSizes", VERSION)
         .arg("bootstrap", bootstrap)
@@ -49,7 +50,8 @@ fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> 
     output.lines.into_iter().take(count).collect()
 }
 
-/// Starts a Connect worker with one file sink per entry. Each entry has a topic, its dead-letter topic and extra settings.
+/// Starts a Connect worker with one file sink per entry. Each entry has a topic, its dead-letter
+/// topic and extra settings.
 fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
     let mut worker = Program::connect_worker(VERSION);
     let dir = worker.dir().to_path_buf();
@@ -147,15 +149,16 @@ fn a_declared_member_that_the_replica_has_not_listed_stores_an_older_records_dea
             main.name
         ))
         .start();
-    // Connect's admin client bypasses sizegate, so sizegate learns of the topic only from the first dead letter.
+    // Connect's admin client bypasses sizegate, so sizegate learns of the topic only from the first
+    // dead letter.
     let direct = format!("admin.override.bootstrap.servers={}", kafka.bootstrap());
     let worker = start_sinks(&sizegate.bootstrap(), &[(&main.name, &dead, &[&direct])]);
     wait_for_dead_letters(kafka, &worker, &dead, 1);
 }
 
-/// Runs three connectors in one worker, after `align` has aligned their topics. The family `watched` only warns, and
-/// the family `kept` is enforced. The family `raised` is also enforced, but its dead-letter producer has the
-/// `max.request.size` that `check` advises.
+/// Runs three connectors in one worker, after `align` has aligned their topics. The family
+/// `watched` only warns, and the family `kept` is enforced. The family `raised` is also enforced,
+/// but its dead-letter producer has the `max.request.size` that `check` advises.
 #[test]
 fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     let kafka = Kafka::shared(VERSION);
@@ -197,12 +200,13 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
         kafka.latest_offset(&pair.dead.name, 0)
     };
 
-    // A value of 1,048,300 bytes fits every topic, but exceeds the dead-letter producer's limit once Connect adds its headers.
+    // A value of 1,048,300 bytes fits every topic, but exceeds the dead-letter producer's limit
+    // once Connect adds its headers.
     let through = sizegate.bootstrap();
     let large = send(&through, &watched.main, "1048300,100");
     assert!(large.iter().all(|line| line["ok"] == true), "{large:?}");
-    // The largest accepted value is the dead-letter producer's default limit, minus the headroom, minus the 87 bytes
-    // that the producer's size estimate adds.
+    // The largest accepted value is the dead-letter producer's default limit, minus the headroom,
+    // minus the 87 bytes that the producer's size estimate adds.
     let most = 1_048_576 - 65_536 - 87;
     let sent = send(
         &through,
@@ -219,7 +223,8 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
         );
     }
     assert!(sent[2..].iter().all(|line| line["ok"] == true), "{sent:?}");
-    // With the `max.request.size` that `check` advises, the largest value that the topic allows is accepted.
+    // With the `max.request.size` that `check` advises, the largest value that the topic allows is
+    // accepted.
     let large = send(&through, &raised.main, "1048516,100");
     assert!(large.iter().all(|line| line["ok"] == true), "{large:?}");
 
@@ -228,7 +233,8 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
         "every accepted record reaches its dead-letter topic",
         || (arrived(&kept) == 2 && arrived(&raised) == 2).then_some(()),
     );
-    // In the family that only warns, the small record arrives but the large one is lost. Enforcing a family prevents this loss.
+    // In the family that only warns, the small record arrives but the large one is lost. Enforcing
+    // a family prevents this loss.
     eventually(HANG_TIMEOUT, "the small record is dead-lettered", || {
         (arrived(&watched) >= 1).then_some(())
     });
@@ -245,7 +251,8 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
     assert_eq!(arrived(&watched), 1);
 }
 
-/// The dead-letter topic does not exist yet: Connect creates it through sizegate, with the broker's default limit.
+/// The dead-letter topic does not exist yet: Connect creates it through sizegate, with the broker's
+/// default limit.
 #[test]
 fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
     let kafka = Kafka::shared(VERSION);
@@ -270,8 +277,9 @@ fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
     arrived(2);
 }
 
-/// Runs two connectors whose topics are offloaded. One is configured as in the guide, and the other has no declared family. Both
-/// dead-letter topics keep their records for longer than the store keeps objects.
+/// Runs two connectors whose topics are offloaded. One is configured as in the guide, and the other
+/// has no declared family. Both dead-letter topics keep their records for longer than the store
+/// keeps objects.
 #[test]
 fn a_dead_letter_topic_of_thirty_days_receives_the_dead_letters_of_offloaded_values() {
     let kafka = Kafka::shared(VERSION);
@@ -312,7 +320,8 @@ fn a_dead_letter_topic_of_thirty_days_receives_the_dead_letters_of_offloaded_val
     }
     assert_eq!(store.keys().len(), 2);
 
-    // The dead letter of a larger value would not fit, until the member's limit is raised as the guide says.
+    // The dead letter of a larger value would not fit, until the member's limit is raised as the
+    // guide says.
     let refused = send(&through, &declared.main, "5000000").remove(0);
     assert!(
         refused["text"]

@@ -1,5 +1,5 @@
-//! Tests that a family member accepts any record that its main topic holds. If a record exceeds a limit that the member
-//! inherits, sizegate reports the violation but does not refuse the record.
+//! Tests that a family member accepts any record that its main topic holds. If a record exceeds a
+//! limit that the member inherits, sizegate reports the violation but does not refuse the record.
 
 use std::process::Output;
 

@@ -1,5 +1,5 @@
-//! Tests families against real brokers. A record that is too large for a retry or dead-letter topic is refused at the
-//! main topic, even while limits change and topics are created and deleted.
+//! Tests families against real brokers. A record that is too large for a retry or dead-letter topic
+//! is refused at the main topic, even while limits change and topics are created and deleted.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -63,7 +63,8 @@ fn family(sizegate: &Sizegate, main: &str) -> Option<Value> {
     families.find(|family| family["main"] == main)
 }
 
-/// Waits until the proxy has read a member's limits, and returns the member's entry in the families API.
+/// Waits until the proxy has read a member's limits, and returns the member's entry in the families
+/// API.
 pub(crate) fn known(sizegate: &Sizegate, main: &str, member: &str) -> Value {
     eventually(HANG_TIMEOUT, "the family is known", || {
         let family = family(sizegate, main)?;
@@ -169,7 +170,8 @@ fn a_batch_too_large_for_the_dead_letter_topic_is_refused_at_the_main_topic() {
     }
 }
 
-/// If the proxy became ready before it enforced family limits, the first records after startup could bypass them.
+/// If the proxy became ready before it enforced family limits, the first records after startup
+/// could bypass them.
 #[test]
 fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
@@ -224,8 +226,8 @@ fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
 fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let Pair { main, dlt } = Pair::new(kafka, "100000");
-        // The refresh interval is too long to elapse during the test, so the proxy can learn of the change only by
-        // reading the limit on demand.
+        // The refresh interval is too long to elapse during the test, so the proxy can learn of the
+        // change only by reading the limit on demand.
         let sizegate = Sizegate::builder(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .yaml(&config(&main.name, ", writer_max_request_size: none"))
@@ -248,7 +250,8 @@ fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
             text(&refused).contains("its limit of 150,000 minus"),
             "{refused:?}"
         );
-        // Once the member's limit exceeds the main topic's limit plus the headroom, the main topic's own limit applies again.
+        // Once the member's limit exceeds the main topic's limit plus the headroom, the main
+        // topic's own limit applies again.
         kafka.alter_topic_config(&dlt.name, &[("max.message.bytes", Some("2000000"))]);
         applies(kafka, &dlt, 2_000_000);
         let refused = produce(&mut connection, 13, &main, 1_048_589);
@@ -260,12 +263,14 @@ fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
     }
 }
 
-/// The producer that writes dead letters has its own `max.request.size`, which is independent of the topics' limits.
+/// The producer that writes dead letters has its own `max.request.size`, which is independent of
+/// the topics' limits.
 #[test]
 fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
     let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
-    // For a record without a key or headers, the Java producer's estimate is 87 bytes more than the value.
+    // For a record without a key or headers, the Java producer's estimate is 87 bytes more than the
+    // value.
     let most = 1_048_576 - HEADROOM - 87;
     let record = |value_bytes| batch([Record::random(value_bytes, 3)]).base_timestamp(time());
     let zeros = |value_bytes| {
@@ -293,7 +298,8 @@ fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
         for (value_bytes, code) in [(most - 1, 0), (most, 0), (most + 1, 10)] {
             let response = send(&mut connection, version, &main, record(value_bytes).build());
             assert_eq!(response.code, code, "{value_bytes}: {response:?}");
-            // Compression does not change the verdict, because the dead-letter producer checks the uncompressed size.
+            // Compression does not change the verdict, because the dead-letter producer checks the
+            // uncompressed size.
             let response = send(&mut connection, version, &main, zeros(value_bytes));
             assert_eq!(response.code, code, "{value_bytes}: {response:?}");
             if code == 10 {
@@ -314,8 +320,8 @@ fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
                 );
             }
         }
-        // sizegate does not enforce the dead-letter producer's limit on the dead-letter topic itself, because that
-        // producer has already checked every record that it sends.
+        // sizegate does not enforce the dead-letter producer's limit on the dead-letter topic
+        // itself, because that producer has already checked every record that it sends.
         let response = send(&mut connection, version, &dlt, record(1_500_000).build());
         assert_eq!(response.code, 0, "{response:?}");
     }
@@ -403,7 +409,8 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
     let sent = |record: Record| batch([record]).base_timestamp(time()).build();
     let response = send(&mut connection, 13, &main, sent(record()));
     assert_eq!(response.code, 0, "{response:?}");
-    // This header uses up the whole headroom: its name and length prefixes take the remaining 5 bytes.
+    // This header uses up the whole headroom: its name and length prefixes take the remaining 5
+    // bytes.
     let header = vec![b'x'; HEADROOM - 5];
     let response = send(
         &mut connection,
@@ -599,8 +606,8 @@ fn raising_only_the_main_topic_reports_a_gap_and_keeps_the_family_limit() {
         member["gates"][0]["gap_bytes"],
         10_000_000 + HEADROOM - 1_048_588
     );
-    // For a record that fills the batch, the Java producer's estimate is 14 bytes larger than the batch. The
-    // dead-letter producer must allow that estimate plus the headroom.
+    // For a record that fills the batch, the Java producer's estimate is 14 bytes larger than the
+    // batch. The dead-letter producer must allow that estimate plus the headroom.
     assert_eq!(
         member["gap_bytes"],
         10_000_014 + HEADROOM - 1_048_576,

@@ -1,4 +1,5 @@
-//! Tests that a family's limit applies to each record as if it were alone in a batch, and never to the sum of a batch's records.
+//! Tests that a family's limit applies to each record as if it were alone in a batch, and never to
+//! the sum of a batch's records.
 
 use bytes::Bytes;
 use sizegate_test_support::batch::Codec;
@@ -10,8 +11,8 @@ use sizegate_test_support::{
 /// The dead-letter topic's limit minus the headroom.
 const LIMIT: usize = 200_000 - 65_536;
 
-/// Creates a main topic with default settings and a dead-letter topic with `member_configs`. Then starts a proxy that
-/// treats them as a family.
+/// Creates a main topic with default settings and a dead-letter topic with `member_configs`. Then
+/// starts a proxy that treats them as a family.
 fn family(member_configs: &[(&str, &str)], rules: &str) -> (Topic, Sizegate) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("records", 1, &[]);
@@ -37,7 +38,8 @@ fn among_small(large: Option<Record>) -> Vec<Record> {
     records
 }
 
-/// Returns a record that, alone in an uncompressed batch, makes that batch `batch_bytes` bytes long.
+/// Returns a record that, alone in an uncompressed batch, makes that batch `batch_bytes` bytes
+/// long.
 fn record_alone(batch_bytes: usize) -> Record {
     let overhead = batch([Record::filled(LIMIT)]).build().len() - LIMIT;
     Record::filled(batch_bytes - overhead)

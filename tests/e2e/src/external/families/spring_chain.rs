@@ -1,6 +1,7 @@
-//! Tests a real Spring Kafka application through the proxy. The application's listener always fails, so each record
-//! passes through four retry topics to a dead-letter topic. After each failure, Spring's recoverer adds a stack trace
-//! to the record's headers and sends the record to the next topic.
+//! Tests a real Spring Kafka application through the proxy. The application's listener always
+//! fails, so each record passes through four retry topics to a dead-letter topic. After each
+//! failure, Spring's recoverer adds a stack trace to the record's headers and sends the record to
+//! the next topic.
 
 use std::process::Command;
 
@@ -70,7 +71,8 @@ impl<'a> Chain<'a> {
         }
     }
 
-    /// Runs `sizegate align --apply`, which raises each member's limit to the main topic's limit plus the headroom.
+    /// Runs `sizegate align --apply`, which raises each member's limit to the main topic's limit
+    /// plus the headroom.
     fn align(&self) {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("sizegate.yaml");
@@ -104,7 +106,8 @@ fn is(line: &Value, event: &str, key: &str) -> bool {
     line["event"] == event && line["key"] == key
 }
 
-/// Waits until the application reports `event` for the record with `key` on `topic`, and returns the report.
+/// Waits until the application reports `event` for the record with `key` on `topic`, and returns
+/// the report.
 fn said(application: &Running, event: &str, key: &str, topic: &str) -> Value {
     application.line(&format!("{event} {key} at {topic}"), |line| {
         is(line, event, key) && line["topic"] == topic
@@ -115,7 +118,8 @@ fn text(line: &Value) -> &str {
     line["text"].as_str().unwrap_or_default()
 }
 
-/// Waits until both records reach the dead-letter topic, and returns the application's report of the large one.
+/// Waits until both records reach the dead-letter topic, and returns the application's report of
+/// the large one.
 fn both_arrive(application: &Running, chain: &Chain<'_>) -> Value {
     let large = said(application, "dead_letter", LARGE, &chain.dead_letters());
     said(application, "dead_letter", SMALL, &chain.dead_letters());
@@ -123,8 +127,8 @@ fn both_arrive(application: &Running, chain: &Chain<'_>) -> Value {
     large
 }
 
-/// Asserts that the partition is blocked: the large record is redelivered repeatedly, the next record is never
-/// delivered, and no dead letter is stored.
+/// Asserts that the partition is blocked: the large record is redelivered repeatedly, the next
+/// record is never delivered, and no dead letter is stored.
 fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
     let failures = |key: &str| {
         let lines = application.lines();
@@ -145,8 +149,8 @@ fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
 
 #[test]
 fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligned() {
-    // Use a dedicated broker. The proxy logs only the first 20 family members, so other tests' topics could keep this
-    // test's members out of the log.
+    // Use a dedicated broker. The proxy logs only the first 20 family members, so other tests'
+    // topics could keep this test's members out of the log.
     let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
     let chain = Chain::on(&kafka);
     let sizegate = Sizegate::start(chain.kafka, "");
@@ -155,8 +159,9 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
     for member in chain.members() {
         let pair = [("main", &*chain.main), ("member", &*member)];
         let metrics = sizegate.metrics();
-        // The metric reports the larger of two gaps. The topics' limits are 65,536 bytes short. The recoverer's
-        // `max.request.size`, which the proxy assumes to be the default, is 65,563 bytes short.
+        // The metric reports the larger of two gaps. The topics' limits are 65,536 bytes short. The
+        // recoverer's `max.request.size`, which the proxy assumes to be the default, is 65,563
+        // bytes short.
         assert_eq!(metrics.sum("family_gap_bytes", &pair), 65_563.0, "{member}");
         assert_eq!(metrics.sum("family_aligned", &pair), 0.0);
     }
@@ -195,8 +200,9 @@ fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligne
     chain.align();
     let arrived = both_arrive(&application, &chain);
     assert_eq!(arrived["value_bytes"], 1_000_000);
-    // The proxy still reports a gap for the recoverer's producer. That producer allows 10,000,000 bytes, but the proxy
-    // assumes the default, because its configuration has no `writer_max_request_size`.
+    // The proxy still reports a gap for the recoverer's producer. That producer allows 10,000,000
+    // bytes, but the proxy assumes the default, because its configuration has no
+    // `writer_max_request_size`.
     eventually(HANG_TIMEOUT, "only the producer's gap remains", || {
         let families = sizegate.json("/api/v1/families");
         let families = families["families"].as_array()?;
@@ -285,7 +291,8 @@ fn declared_members_that_the_replica_has_not_listed_accept_an_older_record() {
 /// The application argument that leaves the recoverer's producer at its default `max.request.size`.
 const DEFAULT_WRITER: (&str, &str) = ("writer-max-request-size", "default");
 
-/// Returns the family's configuration without `writer_max_request_size`, so that the default applies.
+/// Returns the family's configuration without `writer_max_request_size`, so that the default
+/// applies.
 fn at_default(family: &str) -> String {
     family.replace(", writer_max_request_size: 10000000", "")
 }
@@ -293,8 +300,8 @@ fn at_default(family: &str) -> String {
 #[test]
 fn a_recoverer_is_stuck_despite_aligned_topics_until_its_max_request_size_is_raised() {
     let watched = |family: &str| at_default(family).replace("}]}", ", alignment: warn}]}");
-    // The family only warns, so the main topic accepts the record. After the fifth failure, the recoverer's own
-    // producer rejects the dead letter on every attempt.
+    // The family only warns, so the main topic accepts the record. After the fifth failure, the
+    // recoverer's own producer rejects the dead letter on every attempt.
     let chain = Chain::new();
     chain.align();
     let sizegate = Sizegate::start(chain.kafka, &watched(&chain.family()));
@@ -322,7 +329,8 @@ fn a_recoverer_is_stuck_despite_aligned_topics_until_its_max_request_size_is_rai
 
 #[test]
 fn a_record_too_large_for_a_default_recoverer_is_refused_at_the_main_topic() {
-    // The family enforces the recoverer's default limit, so the first send is refused and no partition is blocked.
+    // The family enforces the recoverer's default limit, so the first send is refused and no
+    // partition is blocked.
     let chain = Chain::new();
     chain.align();
     let sizegate = Sizegate::start(chain.kafka, &at_default(&chain.family()));
@@ -341,8 +349,8 @@ fn a_record_too_large_for_a_default_recoverer_is_refused_at_the_main_topic() {
         assert_eq!(chain.kafka.latest_offset(topic, 0), 0, "{topic}");
     }
     drop(application);
-    // This is the largest accepted value: the limit of 983,040, minus the 99 bytes that the producer's size estimate
-    // adds. The record still fits after all of its stack traces are added.
+    // This is the largest accepted value: the limit of 983,040, minus the 99 bytes that the
+    // producer's size estimate adds. The record still fits after all of its stack traces are added.
     let application = chain.application(&sizegate, &[("bytes", "982941"), DEFAULT_WRITER]);
     let arrived = both_arrive(&application, &chain);
     assert_eq!(arrived["value_bytes"], 982_941);
@@ -378,8 +386,8 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
         ("content", "json"),
         ("compression", "gzip"),
     ];
-    // The family only warns, so the main topic accepts the gzip-compressed record. The first retry is sent
-    // uncompressed, and is refused.
+    // The family only warns, so the main topic accepts the gzip-compressed record. The first retry
+    // is sent uncompressed, and is refused.
     let chain = Chain::new();
     let sizegate = Sizegate::start(
         chain.kafka,
@@ -405,7 +413,8 @@ fn an_uncompressed_retry_blocks_the_partition_unless_limits_account_for_its_size
     assert_eq!(arrived["value_bytes"], 1_880_000);
     drop(application);
 
-    // With an `uncompressed_bytes` limit on the members, the main topic refuses the record at the first send.
+    // With an `uncompressed_bytes` limit on the members, the main topic refuses the record at the
+    // first send.
     let chain = Chain::new();
     let rules = format!(
         "rules: [{{name: dead-letters, topics: ['{}-*'], limits: {{uncompressed_bytes: 1048588}}}}]\n",

@@ -1,5 +1,5 @@
-//! Tests that applications can create their own retry and dead-letter topics, and that `check` reports a family only if
-//! records are really at risk.
+//! Tests that applications can create their own retry and dead-letter topics, and that `check`
+//! reports a family only if records are really at risk.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ fn run(arguments: &[&str], yaml: &str) -> command::CommandOutput {
     command::sizegate(arguments, &format!("{cluster}{yaml}"))
 }
 
-/// Returns only the findings that mention this topic, because the broker is shared with other tests.
+/// Returns only the findings that mention this topic, because the broker is shared with other
+/// tests.
 fn findings(main: &str, yaml: &str) -> Vec<Value> {
     let found = run(&["check", "--cluster", "--output", "json"], yaml).json();
     let all = found["findings"].as_array().unwrap().iter();

@@ -1,4 +1,5 @@
-//! Tests that the advice for a family that is only detected by name unblocks the consumer of an older, larger record.
+//! Tests that the advice for a family that is only detected by name unblocks the consumer of an
+//! older, larger record.
 
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::command::sizegate;

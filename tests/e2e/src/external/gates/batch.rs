@@ -1,5 +1,5 @@
-//! Tests the batch gate against real brokers: which batches it refuses, with which message, and that it forwards all
-//! other batches unchanged.
+//! Tests the batch gate against real brokers: which batches it refuses, with which message, and
+//! that it forwards all other batches unchanged.
 
 use bytes::Bytes;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -42,7 +42,8 @@ fn as_stored(batch: &[u8]) -> Vec<u8> {
     batch
 }
 
-/// Returns the batches that are stored in a partition, without their base offsets and leader epochs.
+/// Returns the batches that are stored in a partition, without their base offsets and leader
+/// epochs.
 fn stored_batches(kafka: &Kafka, topic: &Topic, partition: i32) -> Vec<Vec<u8>> {
     let all = fetch_stored(&kafka.bootstrap(), &topic.name, partition, 50_000_000);
     let mut rest = &all[..];
@@ -344,9 +345,9 @@ fn a_refusal_affects_idempotent_sequence_numbers_like_a_brokers_refusal() {
                         batch_of_bytes(bytes).producer(id, epoch, sequence).build(),
                     )]
                 };
-                // If the producer waits for each response, its next batch reuses the refused batch's sequence number.
-                // If it pipelines requests, the next batch already has a higher number, so it fails with
-                // `OUT_OF_ORDER_SEQUENCE_NUMBER (45)`.
+                // If the producer waits for each response, its next batch reuses the refused
+                // batch's sequence number. If it pipelines requests, the next batch already has a
+                // higher number, so it fails with `OUT_OF_ORDER_SEQUENCE_NUMBER (45)`.
                 let mut seen: Vec<i16> = [
                     (0, 500),
                     (1, LIMIT + 1),
@@ -401,8 +402,8 @@ fn trailing_bytes_after_a_batch_do_not_bypass_the_batch_limit() {
                 "{behind}"
             );
         }
-        // If the trailing bytes are a complete second batch, sizegate forwards the request, and the broker rejects it
-        // with `INVALID_RECORD (87)`.
+        // If the trailing bytes are a complete second batch, sizegate forwards the request, and the
+        // broker rejects it with `INVALID_RECORD (87)`.
         let two = Bytes::from([batch_of_bytes(LIMIT + 1).build(), another].concat());
         assert_eq!(
             Connection::open(sizegate.bootstrap()).produce(9, -1, &[Part::new(&topic, two)])[0]
@@ -430,8 +431,8 @@ fn the_third_refusal_of_the_same_batch_is_a_loop_but_distinct_batches_are_not() 
         let mut connection = Connection::open(sizegate.bootstrap());
         let mut refuse =
             |seed: u64| connection.produce(9, -1, &[Part::new(&topic, of(seed))])[0].code;
-        // A producer reuses a refused batch's sequence number, so different batches with the same number must not count
-        // as a resend loop.
+        // A producer reuses a refused batch's sequence number, so different batches with the same
+        // number must not count as a resend loop.
         assert_eq!([1, 2, 3, 4, 5].map(&mut refuse), [10; 5], "{producer:?}");
         assert_eq!([5, 5].map(&mut refuse), [10, 87], "{producer:?}");
     }
@@ -462,7 +463,8 @@ fn a_transaction_with_a_refusal_is_aborted_and_the_next_one_commits() {
     }
 }
 
-/// The retriable error that the coordinator returns while it is still writing the previous transaction's markers.
+/// The retriable error that the coordinator returns while it is still writing the previous
+/// transaction's markers.
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 
 /// A minimal transactional producer that sends all of its requests through the proxy.

@@ -1,4 +1,5 @@
-//! Tests the `codec` gate against real brokers: large batches must use one of the rule's codecs, unless they are incompressible.
+//! Tests the `codec` gate against real brokers: large batches must use one of the rule's codecs,
+//! unless they are incompressible.
 
 use serde_json::json;
 use sizegate_protocol::vocabulary::Codec;
@@ -173,7 +174,8 @@ fn malformed_batches_and_requests_with_many_batches_do_not_bypass_the_codec_gate
         of_bytes(2 * ABOVE, Codec::None).build(),
     )];
     assert_eq!(connection.produce(12, -1, &parts)[0].code, 3);
-    // This request has too much data to decode on the connection's thread. Each of its batches is still checked.
+    // This request has too much data to decode on the connection's thread. Each of its batches is
+    // still checked.
     let topic = kafka.topic("codec", 60, &[]);
     let parts: Vec<Part> = (0..60)
         .map(|at| Part::at(&topic, at, of_bytes(100_000, Codec::Gzip).build()))
@@ -224,8 +226,8 @@ fn the_codec_gate_honours_observe_mode_and_a_rules_error_code_and_remedy() {
     }
 }
 
-/// The remedy names the compression setting of the client's library, even if that library never shows the message to
-/// its application.
+/// The remedy names the compression setting of the client's library, even if that library never
+/// shows the message to its application.
 #[test]
 fn a_codec_refusal_names_the_compression_setting_of_each_client() {
     let version = LATEST_KAFKA;

@@ -118,8 +118,8 @@ fn copies_and_the_other_records_keep_their_content_order_and_codec() {
         }
         assert_eq!(rest[197]["offset"], 197);
         assert_eq!(copies[0]["payload"], "A".repeat(LIMIT + 7));
-        // The record's size is its value plus 7 bytes of fixed fields, a 2-byte key, a 3-byte value length and 11 bytes
-        // of headers.
+        // The record's size is its value plus 7 bytes of fixed fields, a 2-byte key, a 3-byte value
+        // length and 11 bytes of headers.
         let size = (LIMIT + 7 + 7 + 2 + 3 + 11).to_string();
         let client = Connection::open(sizegate.node(1)).client_id.unwrap();
         let listed = &sizegate.json("/api/v1/refusals")["refusals"][0];

@@ -1,5 +1,5 @@
-//! Tests changing a limit at the broker while producers are running. The proxy must apply the new limit within a
-//! second, and must never refuse a batch because of a stale limit.
+//! Tests changing a limit at the broker while producers are running. The proxy must apply the new
+//! limit within a second, and must never refuse a batch because of a stale limit.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,8 +49,8 @@ fn keep_producing(
     }
 }
 
-/// Returns whether the response to a 2,500-byte batch shows that the proxy applies this limit. A refusal by the broker
-/// does not count.
+/// Returns whether the response to a 2,500-byte batch shows that the proxy applies this limit. A
+/// refusal by the broker does not count.
 fn is_judged_by(limit: usize, response: &Response) -> bool {
     if limit >= 2_500 {
         return response.code == 0;
@@ -64,8 +64,8 @@ fn is_judged_by(limit: usize, response: &Response) -> bool {
 #[test]
 fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
-        // The refresh interval is too long to elapse during the test, so the proxy can learn of a change only by
-        // reading the limit on demand.
+        // The refresh interval is too long to elapse during the test, so the proxy can learn of a
+        // change only by reading the limit on demand.
         let sizegate = Sizegate::builder(&kafka.bootstrap())
             .cluster("admin: {refresh_interval: 10m}")
             .start();
@@ -119,8 +119,8 @@ fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() 
                     .iter()
                     .position(|response| is_judged_by(*limit, response))
                     .expect("the test has waited for such a response");
-                // A raised limit applies to the very first batch. After a limit is lowered, the broker refuses batches
-                // until the proxy learns of the change.
+                // A raised limit applies to the very first batch. After a limit is lowered, the
+                // broker refuses batches until the proxy learns of the change.
                 assert!(
                     first == 0 || *limit < 2_500,
                     "limit {limit} v{version}: {:?}",
@@ -131,7 +131,8 @@ fn a_limit_changed_under_load_takes_effect_within_a_bounded_number_of_batches() 
                     "limit {limit} v{version}: after {first} batches"
                 );
                 for response in &since[first..] {
-                    // If a busy broker does not report the limit in time, the proxy forwards the batch and the broker refuses it.
+                    // If a busy broker does not report the limit in time, the proxy forwards the
+                    // batch and the broker refuses it.
                     let is_brokers = *limit < 2_500
                         && response.code == 10
                         && response
@@ -227,8 +228,8 @@ fn a_change_of_the_brokers_default_limit_applies_without_a_restart() {
     }
 }
 
-/// `message.max.bytes` can be set per broker. Only the partition leader's value may cause a refusal, even if another
-/// broker's value is smaller.
+/// `message.max.bytes` can be set per broker. Only the partition leader's value may cause a
+/// refusal, even if another broker's value is smaller.
 #[test]
 fn the_leaders_default_limit_applies_when_brokers_have_different_defaults() {
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(2));
@@ -335,7 +336,8 @@ fn a_recreated_topic_gets_its_new_limit() {
         kafka.delete_topic(&first.name);
         let second = kafka.create_topic(&first.name, 1, 1, &[("max.message.bytes", "5000")]);
         assert_ne!(first.id, second.id);
-        // A broker reports the new topic in its metadata before it has replaced the old topic's log.
+        // A broker reports the new topic in its metadata before it has replaced the old topic's
+        // log.
         applies(kafka, &second, 5_000);
         for (version, topic) in [(8, &second), (13, &second), (8, &second)] {
             let response = produce(&mut connection, version, topic, 4_000);
@@ -392,7 +394,8 @@ fn a_brokers_refusal_of_a_batch_that_grew_when_rewritten_is_explained() {
                 .text
                 .filter(|text| text.contains("compression.type="))
         });
-        // The message is formatted like sizegate's own refusals: it says "1 record", and its sentences use thousands separators.
+        // The message is formatted like sizegate's own refusals: it says "1 record", and its
+        // sentences use thousands separators.
         for words in [
             "the broker refused it: the batch of 1 record is ",
             " bytes on the wire (codec=gzip",
@@ -524,8 +527,9 @@ fn with_acks_0_a_current_limit_drops_only_its_batch_and_a_stale_limit_drops_noth
         assert_eq!(kafka.latest_offset(&topic.name, 0), 3);
         kafka.alter_topic_config(&topic.name, &[("max.message.bytes", Some("3000"))]);
         applies(kafka, &topic, 3_000);
-        // Sleep until the cached limit is older than `MAX_LIMIT_AGE`. Do not wait for the proxy to learn the new limit,
-        // because the test must show that a batch with acks=0 makes the proxy read it again.
+        // Sleep until the cached limit is older than `MAX_LIMIT_AGE`. Do not wait for the proxy to
+        // learn the new limit, because the test must show that a batch with acks=0 makes the proxy
+        // read it again.
         std::thread::sleep(Duration::from_millis(110));
         let before = kafka.latest_offset(&topic.name, 0);
         for version in [3, 8, 13] {

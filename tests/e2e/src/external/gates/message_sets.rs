@@ -1,6 +1,6 @@
-//! Tests Produce versions 0 to 2, which carry message sets instead of batches. sizegate must measure each message set,
-//! refuse the oversized ones and forward the others. Most tests use the last broker release that supports these
-//! versions.
+//! Tests Produce versions 0 to 2, which carry message sets instead of batches. sizegate must
+//! measure each message set, refuse the oversized ones and forward the others. Most tests use the
+//! last broker release that supports these versions.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::batch::{compress, random};
@@ -18,7 +18,8 @@ use crate::external::claim::deployment::cluster;
 
 const KAFKA: &str = "3.9.1";
 
-/// Encodes a Produce request for one topic, with one message set per partition, starting at partition 0.
+/// Encodes a Produce request for one topic, with one message set per partition, starting at
+/// partition 0.
 fn request(version: i16, topic: &str, sets: &[Vec<u8>]) -> Vec<u8> {
     let mut body = Vec::new();
     body.extend(0i16.to_be_bytes());
@@ -47,7 +48,8 @@ fn produce(connection: &mut Connection, version: i16, topic: &str, sets: &[Vec<u
     codes(&response, version, topic, sets.len())
 }
 
-/// Parses a Produce response, asserts that no bytes remain, and returns the error code of each partition.
+/// Parses a Produce response, asserts that no bytes remain, and returns the error code of each
+/// partition.
 fn codes(response: &[u8], version: i16, topic: &str, partitions: usize) -> Vec<i16> {
     let mut rest = response
         .strip_prefix(&7i32.to_be_bytes())
@@ -81,13 +83,15 @@ fn codes(response: &[u8], version: i16, topic: &str, partitions: usize) -> Vec<i
 
 const LIMIT: usize = 3_000;
 
-/// Returns the stored size of a message of `bytes` bytes with a null key, after the broker converts it into a magic 2 batch.
+/// Returns the stored size of a message of `bytes` bytes with a null key, after the broker converts
+/// it into a magic 2 batch.
 fn stored_bytes(magic: u8, bytes: usize) -> usize {
     let value = bytes - [26, 34][usize::from(magic)];
     batch([Record::filled(value)]).build().len()
 }
 
-/// Returns the size of the largest message that the broker converts into a batch of at most [`LIMIT`] bytes.
+/// Returns the size of the largest message that the broker converts into a batch of at most
+/// [`LIMIT`] bytes.
 fn most_bytes(magic: u8) -> usize {
     most_bytes_within(magic, LIMIT)
 }
@@ -97,7 +101,8 @@ fn most_bytes_within(magic: u8, limit: usize) -> usize {
     (100..limit).filter(fits).max().unwrap()
 }
 
-/// Returns message sets that cover each of the broker's checks: valid, oversized, truncated, compressed and corrupt.
+/// Returns message sets that cover each of the broker's checks: valid, oversized, truncated,
+/// compressed and corrupt.
 fn sets(magic: u8) -> Vec<Vec<u8>> {
     let most = most_bytes(magic);
     let mut sets: Vec<Vec<u8>> = [200, most, most + 1, LIMIT, LIMIT + 1]
@@ -185,18 +190,20 @@ fn a_rules_batch_limit_applies_to_each_message_and_to_the_converted_batch() {
                 of(most),
                 of(most + 1),
                 [of(1_000), of(1_500)].concat(),
-                // Each message is within the limit, but the broker stores both as one batch, which exceeds it.
+                // Each message is within the limit, but the broker stores both as one batch, which
+                // exceeds it.
                 [of(2_000), of(2_000)].concat(),
                 [of(200), of(LIMIT + 1)].concat(),
-                // The broker ignores a truncated last message and stores the complete ones, so only those are measured.
+                // The broker ignores a truncated last message and stores the complete ones, so only
+                // those are measured.
                 [&of(LIMIT + 1), &of(200)[..100]].concat(),
                 [&of(most), &of(LIMIT + 1)[..LIMIT]].concat(),
             ];
             let mut connection = Connection::open(sizegate.bootstrap());
             let codes = produce(&mut connection, version, &topic.name, &sets);
             assert_eq!(codes, [0, 10, 0, 10, 10, 10, 0], "v{version} magic {magic}");
-            // The connection stays open after a refusal. The client also gets a response if sizegate refuses everything
-            // in a request.
+            // The connection stays open after a refusal. The client also gets a response if
+            // sizegate refuses everything in a request.
             assert_eq!(
                 produce(&mut connection, version, &topic.name, &sets[..1]),
                 [0]
@@ -217,7 +224,8 @@ fn a_rules_batch_limit_applies_to_each_message_and_to_the_converted_batch() {
     ]);
 }
 
-/// Sends sets of sixty messages. Each message is far below the limits, so only their total size can cause a refusal.
+/// Sends sets of sixty messages. Each message is far below the limits, so only their total size can
+/// cause a refusal.
 #[test]
 fn a_message_set_is_measured_as_the_batch_that_the_broker_stores() {
     const MESSAGES: usize = 60;
@@ -240,7 +248,8 @@ fn a_message_set_is_measured_as_the_batch_that_the_broker_stores() {
         for n in 0..4 {
             let topic = kafka.topic(&format!("sum{n}"), 1, &[]);
             for version in 0..=2 {
-                // Vary the content, because sizegate treats the third refusal of an identical message set as a resend loop.
+                // Vary the content, because sizegate treats the third refusal of an identical
+                // message set as a resend loop.
                 let one = message(magic, Codec::None, None, &[b'A' + version as u8; 200]);
                 let set = one.repeat(MESSAGES);
                 let codes = produce(
@@ -322,9 +331,9 @@ fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
                 let two = |second| [with_value(1_500), with_value(second)];
                 check("uncompressed", &two(second), &two(second + 1));
             } else {
-                // sizegate computes two sizes and uses the larger. The first is the size of the inner messages plus the
-                // wrapper's overhead (offset, size, checksum and so on). The second is the size of the batch into which
-                // the broker converts them.
+                // sizegate computes two sizes and uses the larger. The first is the size of the
+                // inner messages plus the wrapper's overhead (offset, size, checksum and so on).
+                // The second is the size of the batch into which the broker converts them.
                 let around = message(magic, Codec::None, None, &[]).len();
                 let value = |bytes: usize| Record::filled(bytes - around);
                 let counted = |second: &usize| {
@@ -339,7 +348,8 @@ fn record_and_uncompressed_limits_apply_to_plain_and_compressed_message_sets() {
     }
     let line = sizegate.log_line(&["gate=record", "size_bytes=1001", "limit_bytes=1000"]);
     assert!(line.contains("record=2"), "{line}");
-    // The refusal omits the total number of records, because counting them would require decompressing the whole wrapper.
+    // The refusal omits the total number of records, because counting them would require
+    // decompressing the whole wrapper.
     let line = sizegate.log_line(&["gate=record", "codec=gzip"]);
     assert!(line.contains(": record 2 is 1,001 bytes"), "{line}");
 }
@@ -362,7 +372,8 @@ fn a_record_limit_refuses_undecodable_messages_but_leaves_bad_checksums_to_the_b
     );
     let mut wrong = wrapper(1, Codec::Gzip, &[message_of_bytes(1, 5_000)]);
     wrong[12] ^= 1;
-    // Old clients wrote an incorrect checksum in the LZ4 frame header. Brokers tolerate that checksum in magic 0 messages.
+    // Old clients wrote an incorrect checksum in the LZ4 frame header. Brokers tolerate that
+    // checksum in magic 0 messages.
     let mut lz4 = message_of_bytes(0, 1_001)[8..].to_vec();
     lz4.splice(0..0, [0; 8]);
     let mut payload = compress(Codec::Lz4, &lz4);
@@ -376,7 +387,8 @@ fn a_record_limit_refuses_undecodable_messages_but_leaves_bad_checksums_to_the_b
     assert!(on_free[0] != 0 && on_free[1] != 0, "{on_free:?}");
 }
 
-/// Kafka 4 advertises Produce version 0 for compatibility with old librdkafka releases, but accepts no version below 3.
+/// Kafka 4 advertises Produce version 0 for compatibility with old librdkafka releases, but accepts
+/// no version below 3.
 #[test]
 fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connection() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
@@ -396,8 +408,8 @@ fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connectio
                     let codes = produce(&mut connection, version, &topic.name, &sent);
                     assert_eq!(codes, [10, 10], "{case}");
                 }
-                // If the rule allows any message set in a request, sizegate forwards that set. The broker then closes
-                // the connection, because it does not support this version.
+                // If the rule allows any message set in a request, sizegate forwards that set. The
+                // broker then closes the connection, because it does not support this version.
                 let fits = message_of_bytes(magic, most_bytes(magic));
                 for sent in [vec![fits.clone()], vec![over.clone(), fits.clone()]] {
                     for address in [kafka.bootstrap(), sizegate.bootstrap()] {
@@ -414,7 +426,8 @@ fn with_kafka_4_an_old_produce_is_refused_by_a_rule_or_else_closes_the_connectio
         for partition in 0..2 {
             assert_eq!(kafka.latest_offset(&topic.name, partition), 0);
         }
-        // These response versions have no error message field, so the message appears only in the log.
+        // These response versions have no error message field, so the message appears only in the
+        // log.
         sizegate.log_line(&[
             &format!("sizegate refused {}-0: ", topic.name),
             "gate=batch",
@@ -474,7 +487,8 @@ fn the_brokers_refusal_of_a_message_set_is_explained_with_its_true_size_and_caus
     );
     let stored_bytes = admin::fetch_stored(&kafka.bootstrap(), &lowered, 0, 1 << 20).len();
     kafka.alter_topic_config(&lowered, &[("max.message.bytes", Some("350"))]);
-    // This wrapper is within the limit, but the batch that the broker makes of it has a larger header.
+    // This wrapper is within the limit, but the batch that the broker makes of it has a larger
+    // header.
     let inner = message(0, Codec::None, None, &random(270, 1));
     let gzip = wrapper(0, Codec::Gzip, &[inner]);
     for (topic, set, bytes, cause) in [

@@ -1,5 +1,6 @@
-//! Tests `near_limit_total` at every gate, for every codec and decode mode. The tested sizes are half the limit, one
-//! byte more than half, and the limit itself. The tests derive the sizes from Kafka's record format.
+//! Tests `near_limit_total` at every gate, for every codec and decode mode. The tested sizes are
+//! half the limit, one byte more than half, and the limit itself. The tests derive the sizes from
+//! Kafka's record format.
 
 use std::collections::BTreeMap;
 
@@ -24,18 +25,18 @@ const GATES: [&str; 6] = [
     "value",
     "headers",
 ];
-/// Returns a record that `gate` measures as `bytes` bytes, which must be between 500 and 1,000. The calculation assumes
-/// that the record is the second of three in its batch.
+/// Returns a record that `gate` measures as `bytes` bytes, which must be between 500 and 1,000. The
+/// calculation assumes that the record is the second of three in its batch.
 fn of_size(gate: &str, bytes: usize) -> Record {
-    // The overhead is the attributes, two deltas, the null key, the value's length (2 bytes) and the header count. The
-    // record's own length prefix adds 2 more bytes.
+    // The overhead is the attributes, two deltas, the null key, the value's length (2 bytes) and
+    // the header count. The record's own length prefix adds 2 more bytes.
     let around_value = 1 + 1 + 1 + 1 + 2 + 1;
     match gate {
         "record" => Record::filled(bytes - around_value - 2),
         // Subtract the 61-byte batch header and the two other records, which take 17 bytes each.
         "uncompressed" => Record::filled(bytes - 61 - 2 * 17 - around_value - 2),
-        // `DefaultRecordBatch.estimateBatchSizeUpperBound` adds the batch header, the maximum record overhead of 21
-        // bytes, the null key, the value's length and the header count.
+        // `DefaultRecordBatch.estimateBatchSizeUpperBound` adds the batch header, the maximum
+        // record overhead of 21 bytes, the null key, the value's length and the header count.
         "estimate" => Record::filled(bytes - 61 - 21 - 1 - 2 - 1),
         "key" => Record::filled(10).key(vec![b'k'; bytes]),
         "value" => Record::filled(bytes),
@@ -139,8 +140,8 @@ fn sizes_near_a_limit_are_counted_for_batches_requests_and_ratios() {
         let expected = BTreeMap::from([("frame", NEAR)]);
         assert_eq!(near(&sizegate, &topic), expected, "{decode}");
     }
-    // The ratio gate allows any batch of up to 1 MiB, regardless of its ratio. These batches are small and
-    // uncompressed, so their effective limit is 1 MiB.
+    // The ratio gate allows any batch of up to 1 MiB, regardless of its ratio. These batches are
+    // small and uncompressed, so their effective limit is 1 MiB.
     let yaml =
         "near_limit: 0.5\nrules:\n- {name: ratio, topics: ['ratio-*'], limits: {ratio: 1.5}}\n";
     let sizegate = Sizegate::start(kafka, yaml);

@@ -1,5 +1,6 @@
-//! Tests that observe mode reports exactly what enforcing would do. The same traffic passes through proxies in both
-//! modes, and their logs, metrics and APIs are compared. Also tests that record content is never exposed.
+//! Tests that observe mode reports exactly what enforcing would do. The same traffic passes through
+//! proxies in both modes, and their logs, metrics and APIs are compared. Also tests that record
+//! content is never exposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,8 @@ fn topics(kafka: &Kafka) -> Vec<Topic> {
     ]
 }
 
-/// Returns Produce requests with sizes below and above every limit. Most of them have several partitions.
+/// Returns Produce requests with sizes below and above every limit. Most of them have several
+/// partitions.
 fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
     let [plain, deep, ratio, own] = topics else {
         panic!("four topics");
@@ -64,8 +66,8 @@ fn traffic(topics: &[Topic]) -> Vec<Vec<Part>> {
         let zeros = batch([Record::filled(3_000_000)]).codec(codec).build();
         requests.push(vec![Part::at(ratio, 0, zeros)]);
     }
-    // The remaining batches are invalid for reasons other than size: the first has a non-zero base offset, the second
-    // is for an unknown partition, and the third has a corrupt payload.
+    // The remaining batches are invalid for reasons other than size: the first has a non-zero base
+    // offset, the second is for an unknown partition, and the third has a corrupt payload.
     requests.push(vec![Part::at(
         deep,
         0,
@@ -106,7 +108,8 @@ fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
     for text in ["text", "message"] {
         if let Some(Value::String(said)) = fields.get_mut(text) {
             *said = said.replace("sizegate would refuse", "sizegate refused");
-            // Remove the list of other exceeded limits, which observe mode reports as separate entries.
+            // Remove the list of other exceeded limits, which observe mode reports as separate
+            // entries.
             if let Some(at) = said.find(" It also exceeds ") {
                 said.replace_range(at..said.rfind(" [gate=").unwrap_or(said.len()), "");
             }
@@ -118,8 +121,9 @@ fn verdict(refusal: &Value) -> BTreeMap<String, Value> {
     fields
 }
 
-/// Replaces an enforcing proxy's bound for the value of 3 MB with the exact size, which observe mode knows because it decodes the
-/// whole batch. The bound lacks one byte: the record's header count.
+/// Replaces an enforcing proxy's bound for the value of 3 MB with the exact size, which observe
+/// mode knows because it decodes the whole batch. The bound lacks one byte: the record's header
+/// count.
 fn measured_to_the_end(verdicts: Vec<BTreeMap<String, Value>>) -> Vec<BTreeMap<String, Value>> {
     let exact = |verdict: BTreeMap<String, Value>| {
         if verdict["gate"] != "ratio" {
@@ -146,8 +150,8 @@ fn measured_to_the_end(verdicts: Vec<BTreeMap<String, Value>>) -> Vec<BTreeMap<S
     verdicts.into_iter().map(exact).collect()
 }
 
-/// Returns whether a report is about the first gate that a batch violates. An enforcing proxy reports only that gate,
-/// but observe mode also reports the later ones.
+/// Returns whether a report is about the first gate that a batch violates. An enforcing proxy
+/// reports only that gate, but observe mode also reports the later ones.
 fn is_first(refusal: &Value) -> bool {
     let said = refusal.get("text").or_else(|| refusal.get("message"));
     !said.is_some_and(|said| said.as_str().unwrap().contains("would also refuse"))
@@ -174,8 +178,9 @@ fn also(sizegate: &Sizegate) -> BTreeMap<String, f64> {
     also
 }
 
-/// Returns the first refusal log line for each topic and gate, ignoring the broker's refusals. Later lines are skipped
-/// because they depend on timing: the proxy summarises repeated refusals once a minute.
+/// Returns the first refusal log line for each topic and gate, ignoring the broker's refusals.
+/// Later lines are skipped because they depend on timing: the proxy summarises repeated refusals
+/// once a minute.
 fn log(sizegate: &mut Sizegate) -> Vec<BTreeMap<String, Value>> {
     let text = sizegate.log();
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -192,7 +197,8 @@ fn log(sizegate: &mut Sizegate) -> Vec<BTreeMap<String, Value>> {
         .collect()
 }
 
-/// Returns the metric values for each topic, split by gate and source if the metric has those labels.
+/// Returns the metric values for each topic, split by gate and source if the metric has those
+/// labels.
 fn counts(
     sizegate: &Sizegate,
     topics: &[Topic],
@@ -269,14 +275,14 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
         connection.api_versions("apache-kafka-java", "4.3.0");
         for request in &requests {
             for answer in connection.produce(12, -1, request) {
-                // In every mode, only the unknown partition gets `UNKNOWN_TOPIC_OR_PARTITION (3)`, either from sizegate
-                // or from the broker.
+                // In every mode, only the unknown partition gets `UNKNOWN_TOPIC_OR_PARTITION (3)`,
+                // either from sizegate or from the broker.
                 assert_eq!(answer.code == 3, answer.partition == 99, "{answer:?}");
             }
         }
     }
-    // In the third proxy, only the rules observe. The last topic has no rule, so its limits are still enforced, and the
-    // comparison excludes it.
+    // In the third proxy, only the rules observe. The last topic has no rule, so its limits are
+    // still enforced, and the comparison excludes it.
     let by_rule = &topics[..3];
     let of_rules = |verdicts: Vec<BTreeMap<String, Value>>| -> Vec<_> {
         let has_rule = |verdict: &BTreeMap<String, Value>| {
@@ -310,9 +316,9 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
     ] {
         assert!(gates.contains(&gate), "no batch violates {gate}: {gates:?}");
     }
-    // Adjust the enforcing proxy's counts for two expected differences. Observe mode reports every violated gate, not
-    // only the first. It also forwards the oversized batch for the unknown partition, whereas an enforcing proxy
-    // responds to that batch without forwarding it.
+    // Adjust the enforcing proxy's counts for two expected differences. Observe mode reports every
+    // violated gate, not only the first. It also forwards the oversized batch for the unknown
+    // partition, whereas an enforcing proxy responds to that batch without forwarding it.
     let with = |mut counts: BTreeMap<String, f64>, also: BTreeMap<String, f64>| {
         let unplaced = format!("{} forwarded", topics[1].name);
         *counts.get_mut(&unplaced).unwrap() += 1.0;
@@ -345,7 +351,8 @@ fn observing_globally_or_per_rule_gives_the_same_verdicts_as_enforcing() {
     );
 }
 
-/// A batch that exceeds several gates is reported at each of them, in the metric, the log and the API.
+/// A batch that exceeds several gates is reported at each of them, in the metric, the log and the
+/// API.
 #[test]
 fn observe_mode_reports_every_gate_that_would_refuse_a_batch() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -425,8 +432,8 @@ fn observe_mode_reports_every_gate_that_would_refuse_a_batch() {
     assert!(sizegate.process().is_running());
 }
 
-/// Combines the codec gate with the batch gate and the value gate. Some batches are too large to decode on the
-/// connection's thread.
+/// Combines the codec gate with the batch gate and the value gate. Some batches are too large to
+/// decode on the connection's thread.
 #[test]
 fn observe_mode_reports_a_codec_violation_in_addition_to_a_size_violation() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -468,7 +475,8 @@ fn observe_mode_reports_a_codec_violation_in_addition_to_a_size_violation() {
     }
 }
 
-/// A string that the test puts into keys, values and headers. It must not appear in any of sizegate's output.
+/// A string that the test puts into keys, values and headers. It must not appear in any of
+/// sizegate's output.
 const MARKER: &str = "xyzzy7marker";
 
 #[test]

@@ -1,4 +1,5 @@
-//! Tests that `divert list` and `divert redrive` find diverted records and send each one back exactly once.
+//! Tests that `divert list` and `divert redrive` find diverted records and send each one back
+//! exactly once.
 
 mod order;
 mod reading;
@@ -29,7 +30,8 @@ fn kafka() -> &'static Kafka {
     Kafka::shared(LATEST_KAFKA)
 }
 
-/// A topic whose oversized records are diverted (the origin topic), and the side topic that receives them.
+/// A topic whose oversized records are diverted (the origin topic), and the side topic that
+/// receives them.
 struct Topics {
     main: Topic,
     side: Topic,
@@ -58,7 +60,8 @@ impl Topics {
         )
     }
 
-    /// Sends records to partition 1 of the origin topic, through a proxy that diverts records above the [`LOW`] limit.
+    /// Sends records to partition 1 of the origin topic, through a proxy that diverts records above
+    /// the [`LOW`] limit.
     fn divert(&self, records: impl IntoIterator<Item = Record>) {
         let proxy = Sizegate::start(kafka(), &self.rules(LOW));
         send(
@@ -78,7 +81,8 @@ impl Topics {
         ran.json()
     }
 
-    /// Runs a `divert` command, checks its exit code and returns its text output joined into one line.
+    /// Runs a `divert` command, checks its exit code and returns its text output joined into one
+    /// line.
     #[track_caller]
     fn text(&self, line: &str, code: i32) -> String {
         let line = format!("divert {line} {}", self.main.name);
@@ -87,8 +91,8 @@ impl Topics {
         Vec::from_iter(ran.out.split_whitespace()).join(" ")
     }
 
-    /// Asserts that `divert list` and `divert redrive` both withhold this many records, in JSON and in text output.
-    /// Returns the flag that they suggest for sending the records anyway.
+    /// Asserts that `divert list` and `divert redrive` both withhold this many records, in JSON and
+    /// in text output. Returns the flag that they suggest for sending the records anyway.
     #[track_caller]
     fn assert_withheld(&self, records: u64, reason: &str, code: i32) -> String {
         let listed = &self.run("list", HIGH, code)["topics"][0];
@@ -273,7 +277,8 @@ fn redrive_and_the_proxy_agree_at_every_gate() {
         1
     );
 
-    // `scan` applies the same checks as the proxy, so it shows whether the proxy would accept the redriven batch.
+    // `scan` applies the same checks as the proxy, so it shows whether the proxy would accept the
+    // redriven batch.
     let scan = |settings: &str| {
         let yaml = format!(
             "cluster: {{bootstrap_servers: ['{}']}}\n{settings}",

@@ -1,10 +1,10 @@
-//! Tests that sizegate reports and counts collateral records: the valid records that fail because their batch is
-//! refused. Observe mode must predict the same counts.
+//! Tests that sizegate reports and counts collateral records: the valid records that fail because
+//! their batch is refused. Observe mode must predict the same counts.
 
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate};
 
-/// Sends five records in one batch, of which the third is too large. Returns the number of records that failed, the
-/// metrics for refused and collateral records, and the refusal message.
+/// Sends five records in one batch, of which the third is too large. Returns the number of records
+/// that failed, the metrics for refused and collateral records, and the refusal message.
 fn send(program: Program, mode: &str) -> (usize, [f64; 2], String) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("cost", 1, &[]).name;

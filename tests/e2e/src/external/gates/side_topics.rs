@@ -1,5 +1,5 @@
-//! Tests the advice of `check --cluster` about side topics. A side topic that follows the advice must accept large
-//! records and retain them long enough.
+//! Tests the advice of `check --cluster` about side topics. A side topic that follows the advice
+//! must accept large records and retain them long enough.
 
 use serde_json::Value;
 use sizegate_test_support::{
@@ -28,8 +28,8 @@ fn check(kafka: &Kafka, main: &Topic) -> Value {
     command::sizegate(&["check", "--cluster", "--output=json"], &yaml).json()
 }
 
-/// Expects exactly one finding about `main` or its side topic, runs the suggested fix, and asserts that the finding is
-/// gone. Returns that finding.
+/// Expects exactly one finding about `main` or its side topic, runs the suggested fix, and asserts
+/// that the finding is gone. Returns that finding.
 fn follow_advice(kafka: &Kafka, main: &Topic) -> Value {
     let findings = || {
         let mut all = check(kafka, main)["findings"].as_array().unwrap().clone();

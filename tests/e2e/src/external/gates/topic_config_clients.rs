@@ -1,5 +1,5 @@
-//! Tests the `config` gate with real admin clients. Each client must show the refusal message, for every type of config
-//! request that the client supports.
+//! Tests the `config` gate with real admin clients. Each client must show the refusal message, for
+//! every type of config request that the client supports.
 
 use std::process::Command;
 
@@ -100,7 +100,8 @@ fn the_terraform_provider_shows_the_refusal_on_update_but_only_the_code_on_creat
         shown(3).replace("\\\"", "\"").contains(SENTENCE),
         "{output:?}"
     );
-    // The provider does not show the message when it creates a topic, but the message is in sizegate's log.
+    // The provider does not show the message when it creates a topic, but the message is in
+    // sizegate's log.
     sizegate.log_line(&["gate=config", &other, "20,971,520"]);
 }
 

@@ -1,5 +1,5 @@
-//! Tests the `config` gate against real brokers: no request can set a value that a rule forbids. All other changes are
-//! forwarded unchanged.
+//! Tests the `config` gate against real brokers: no request can set a value that a rule forbids.
+//! All other changes are forwarded unchanged.
 
 mod advised_limits;
 mod commands;
@@ -42,12 +42,14 @@ fn replace(connection: &mut Connection, version: i16, topic: &str, configs: Conf
     (found.error_code, message.to_owned())
 }
 
-/// Reads a config directly from the broker, and returns its value and whether the topic overrides it.
+/// Reads a config directly from the broker, and returns its value and whether the topic overrides
+/// it.
 fn value(kafka: &Kafka, topic: &str, key: &str) -> (String, bool) {
     sizegate_test_support::admin::topic_config(&kafka.bootstrap(), topic, key)
 }
 
-/// Waits until the broker reports this value. The controller acknowledges a change before the broker has applied it.
+/// Waits until the broker reports this value. The controller acknowledges a change before the
+/// broker has applied it.
 fn becomes(kafka: &Kafka, topic: &str, key: &str, wanted: &str) {
     eventually(HANG_TIMEOUT, &format!("{topic} has {key}={wanted}"), || {
         (value(kafka, topic, key).0 == wanted).then_some(())
@@ -66,8 +68,8 @@ fn appears(kafka: &Kafka, topic: &str) {
     });
 }
 
-/// A main topic and its dead-letter topic. The main topic's limit is 1,000,000 bytes, and the dead-letter topic's limit
-/// is larger by exactly the headroom.
+/// A main topic and its dead-letter topic. The main topic's limit is 1,000,000 bytes, and the
+/// dead-letter topic's limit is larger by exactly the headroom.
 struct Pair {
     main: String,
     dlt: String,
@@ -200,7 +202,8 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
                 (0, max, Some("65535"), 44),
                 (0, max, Some(" +10485761 "), 44),
                 (0, max, Some("65536"), 0),
-                // Deleting the override is allowed, because the broker's default is within the rule's bounds.
+                // Deleting the override is allowed, because the broker's default is within the
+                // rule's bounds.
                 (1, max, None, 0),
                 (0, "compression.type", Some("lz4"), 44),
                 (0, "compression.type", Some("zstd"), 0),
@@ -210,7 +213,8 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
                 (0, "no.such.config", Some("1"), 40),
                 (0, max, Some("much"), 40),
                 (0, max, Some("-1"), 40),
-                // The broker rejects APPEND and SUBTRACT with `INVALID_CONFIG (40)`, because this config is not a list.
+                // The broker rejects APPEND and SUBTRACT with `INVALID_CONFIG (40)`, because this
+                // config is not a list.
                 (2, max, Some("20000000"), 40),
                 (3, max, Some("20000000"), 40),
             ] {
@@ -235,7 +239,8 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
         let told = change(c, 1, &[(2, &topic, &[(0, max, Some("4000000"))])], true).remove(0);
         assert_eq!(told.0, 0);
         assert_eq!(value(kafka, &topic, max).0, "3000000");
-        // In a request with several resources, only the one that violates its rule is refused. The broker handles the others.
+        // In a request with several resources, only the one that violates its rule is refused. The
+        // broker handles the others.
         let other = kafka.topic("free", 1, &[]).name;
         let told = change(
             c,
@@ -254,9 +259,9 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
         assert_eq!((told[0].0, told[1].0, told[2].0), (0, 44, 3), "{told:?}");
         becomes(kafka, &other, max, "20000000");
         assert_ne!(value(kafka, &topic, "retention.ms").0, "1");
-        // If a request names a resource twice and one entry violates the rule, sizegate refuses both entries.
-        // Forwarding only the valid entry would make the broker apply it, although the broker normally rejects
-        // duplicates.
+        // If a request names a resource twice and one entry violates the rule, sizegate refuses
+        // both entries. Forwarding only the valid entry would make the broker apply it, although
+        // the broker normally rejects duplicates.
         let request = IncrementalAlterConfigsRequest::default().with_resources(
             [Some("3000001"), Some("20000000")]
                 .map(|bytes| {
@@ -286,7 +291,8 @@ fn an_override_outside_the_bounds_may_be_repeated_but_not_changed() {
     let retention = "retention.ms";
     let topic = kafka.topic("gov", 1, &[(max, "20000000")]).name;
     let mut connection = Connection::open(sizegate.bootstrap());
-    // Like Terraform's Kafka provider, send all overrides in each request, including the unchanged ones.
+    // Like Terraform's Kafka provider, send all overrides in each request, including the unchanged
+    // ones.
     for (bytes, retention_ms, code) in [
         ("20000000", "60000", 0),
         ("20000001", "70000", 44),
@@ -318,7 +324,8 @@ fn inherited_values_are_checked_for_new_topics_and_deleted_overrides() {
     is_refused(&create(c, 7, &[(&name, &[(max, None)])])[0], &[inherits]);
     assert_eq!(create(c, 7, &[(&name, &[(max, Some("70000"))])])[0].0, 0);
     appears(kafka, &name);
-    // An existing topic gets `TOPIC_ALREADY_EXISTS (36)`. The request creates nothing, so it violates no rule.
+    // An existing topic gets `TOPIC_ALREADY_EXISTS (36)`. The request creates nothing, so it
+    // violates no rule.
     let again = create(c, 7, &[(&name, &[(max, Some("1"))])]).remove(0);
     assert_eq!(again, (36, format!("Topic '{name}' already exists.")));
     for (operation, value) in [(1, None), (0, None)] {
@@ -377,7 +384,8 @@ fn broker_configs_are_checked_only_if_the_rule_includes_brokers() {
             &["log.segment.bytes=1,048,576"],
         );
     }
-    // Deleting broker 1's override is allowed, because the cluster-wide default that then applies is within the bounds.
+    // Deleting broker 1's override is allowed, because the cluster-wide default that then applies
+    // is within the bounds.
     assert_eq!(alter("1", &[(1, max, None)]).0, 0);
     let mut past = Connection::open(free.bootstrap());
     let told = change(
@@ -434,7 +442,8 @@ fn observe_mode_forwards_and_reports_a_forbidden_config() {
     }
 }
 
-/// Writes a temporary configuration file for a command. The file is deleted when the returned path is dropped.
+/// Writes a temporary configuration file for a command. The file is deleted when the returned path
+/// is dropped.
 fn file(bootstrap: impl std::fmt::Display, yaml: &str) -> tempfile::TempPath {
     let config = format!("cluster: {{bootstrap_servers: ['{bootstrap}']}}\n{yaml}");
     let file = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();
@@ -442,7 +451,8 @@ fn file(bootstrap: impl std::fmt::Display, yaml: &str) -> tempfile::TempPath {
     file.into_temp_path()
 }
 
-/// Runs a sizegate command, and returns its exit code and its standard output followed by its standard error.
+/// Runs a sizegate command, and returns its exit code and its standard output followed by its
+/// standard error.
 fn sizegate(args: &[&str], file: &std::path::Path) -> (Option<i32>, String) {
     let output = std::process::Command::new(program())
         .args(args)

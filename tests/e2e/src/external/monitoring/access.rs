@@ -1,4 +1,5 @@
-//! Tests the admin server's token authentication, and the histograms that `/metrics` exposes by default.
+//! Tests the admin server's token authentication, and the histograms that `/metrics` exposes by
+//! default.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -38,7 +39,8 @@ fn get(sizegate: &Sizegate, path: &str, token: Option<&str>) -> Reply {
     read_reply(send_get(sizegate.admin(), path, token))
 }
 
-/// Writes a token file with a trailing newline, as `echo` does. Replaces an existing file atomically, as the kubelet does.
+/// Writes a token file with a trailing newline, as `echo` does. Replaces an existing file
+/// atomically, as the kubelet does.
 fn write_token(dir: &Path, name: &str, token: &str) -> PathBuf {
     let file = dir.join(name);
     let next = dir.join("next");
@@ -196,7 +198,8 @@ fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
     });
 }
 
-/// Checks that `/metrics` has these buckets even without the `histograms` parameter, because the dashboards depend on them.
+/// Checks that `/metrics` has these buckets even without the `histograms` parameter, because the
+/// dashboards depend on them.
 #[test]
 fn every_size_histogram_has_buckets_by_default() {
     let kafka = Kafka::shared(LATEST_KAFKA);

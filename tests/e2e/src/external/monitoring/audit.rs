@@ -11,8 +11,9 @@ use sizegate_test_support::programs::parse_with_kafka;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Random, Sizegate, admin};
 
 const LARGE_VALUES: [usize; 3] = [900_000, 3_000_000, 9_000_000];
-/// A burst is smaller than 32 KiB, so at most one of its batches gets an extra sample. A proxy receives 24 bursts and three large
-/// records, which its allowances cover however slowly or quickly they arrive.
+/// A burst is smaller than 32 KiB, so at most one of its batches gets an extra sample. A proxy
+/// receives 24 bursts and three large records, which its allowances cover however slowly or quickly
+/// they arrive.
 const BURSTS: usize = 8;
 const BURST_RECORDS: usize = 30;
 
@@ -91,8 +92,8 @@ fn produce(
     })
 }
 
-/// Audits both clients in every codec, without a memory limit and with that of the example sidecar. `is_right` compares the reported
-/// count, sum and maximum with the true ones.
+/// Audits both clients in every codec, without a memory limit and with that of the example sidecar.
+/// `is_right` compares the reported count, sum and maximum with the true ones.
 fn audit(yaml: &str, is_right: fn([u64; 3], [u64; 3]) -> bool) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -1,5 +1,5 @@
-//! Tests fetch monitoring: batch sizes by topic, batches above a consumer's fetch limits, and consumers that are stuck at a
-//! large batch. Requests and responses are forwarded unchanged.
+//! Tests fetch monitoring: batch sizes by topic, batches above a consumer's fetch limits, and
+//! consumers that are stuck at a large batch. Requests and responses are forwarded unchanged.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -64,12 +64,14 @@ fn gone(sizegate: &Sizegate, left: f64) {
     });
 }
 
-/// The configs of a topic for large batches. Retention is unlimited, because these tests' batches have old timestamps.
+/// The configs of a topic for large batches. Retention is unlimited, because these tests' batches
+/// have old timestamps.
 const LARGE_TOPIC: &[(&str, &str)] = &[("max.message.bytes", "4194304"), ("retention.ms", "-1")];
 const LARGE: usize = 300_000;
 const ENOUGH: (i32, i32) = (1 << 20, 50 << 20);
 
-/// Creates a topic, writes batches of these sizes directly to the broker, and waits until the proxy knows the topic.
+/// Creates a topic, writes batches of these sizes directly to the broker, and waits until the proxy
+/// knows the topic.
 fn filled(kafka: &Kafka, sizegate: &Sizegate, stem: &str, sizes: &[usize]) -> Topic {
     let topic = kafka.topic(stem, 1, LARGE_TOPIC);
     let mut connection = Connection::open(kafka.bootstrap().as_str());
@@ -94,7 +96,8 @@ fn filled(kafka: &Kafka, sizegate: &Sizegate, stem: &str, sizes: &[usize]) -> To
 fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {
         let sizegate = Sizegate::start(kafka, "");
-        // Large responses are sampled, so the batches of `large` are measured only in the first response.
+        // Large responses are sampled, so the batches of `large` are measured only in the first
+        // response.
         let topic = filled(kafka, &sizegate, "served", &[1_000, 20_000, 70]);
         let large = filled(kafka, &sizegate, "large", &[1_000, LARGE, 70]);
         let mut direct = Connection::open(kafka.bootstrap().as_str());
@@ -122,7 +125,8 @@ fn fetched_batches_are_measured_and_forwarded_unchanged_in_every_version() {
         assert_eq!(metric(&sizegate, "fetch_batch_bytes_count", &large), 3.0);
         assert!(of(&sizegate, "oversized", &large).is_empty());
         assert_eq!(metric(&sizegate, "fetch_oversized_total", &large), 0.0);
-        // The repeated fetches do not count as being stuck, because the batch at the fetch offset is small.
+        // The repeated fetches do not count as being stuck, because the batch at the fetch offset
+        // is small.
         assert!(of(&sizegate, "stuck", &large).is_empty());
     }
 }
@@ -215,7 +219,8 @@ fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
                 .find(|seen| seen["client_id"] == client_id.as_str())
         };
         let mut connection = connect();
-        // A consumer that fetches the large batch only twice is not reported, because that can happen by chance.
+        // A consumer that fetches the large batch only twice is not reported, because that can
+        // happen by chance.
         for offset in [0, 1, 2, 1, 2] {
             fetch(&mut connection, version, &topic, offset, ENOUGH);
         }
@@ -228,7 +233,8 @@ fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
             }
         }
         assert_eq!(stuck(), None, "v{version}");
-        // Simulate a restart: reconnect once the proxy has noticed that the first connection is closed.
+        // Simulate a restart: reconnect once the proxy has noticed that the first connection is
+        // closed.
         drop(connection);
         gone(&sizegate, 3.0);
         let mut connection = connect();
@@ -243,7 +249,8 @@ fn a_consumer_that_repeatedly_fetches_a_large_batch_is_reported_as_stuck() {
             ),
             (&0.into(), &1.into(), &LARGE.into(), &3.into())
         );
-        // A fetch beyond the batch does not reset the count, because clients fetch ahead of their application.
+        // A fetch beyond the batch does not reset the count, because clients fetch ahead of their
+        // application.
         fetch(&mut connection, version, &topic, 2, ENOUGH);
         fetch(&mut connection, version, &topic, 1, ENOUGH);
         assert_eq!(stuck().unwrap()["served"], 4);
@@ -285,7 +292,8 @@ fn partitions_omitted_from_an_incremental_fetch_are_still_tracked() {
             "v{version}"
         );
         assert_eq!(of(&sizegate, "stuck", &topic)[0]["served"], 4, "v{version}");
-        // The session advances past the batch. A fetch of that batch on another connection counts as a different consumer.
+        // The session advances past the batch. A fetch of that batch on another connection counts
+        // as a different consumer.
         let topics = [(topic.clone(), vec![partition_request(0, 1, 1_024)])];
         let past = fetch_request(&topics, 50 << 20)
             .with_session_id(first.session_id)
@@ -386,7 +394,8 @@ fn with_a_large_record(kafka: &Kafka, stem: &str) -> Topic {
     topic
 }
 
-/// Returns the client id, fetch offset and batch offset of each consumer that is reported as stuck in the topic.
+/// Returns the client id, fetch offset and batch offset of each consumer that is reported as stuck
+/// in the topic.
 fn found(sizegate: &Sizegate, topic: &Topic) -> Vec<(String, i64, i64)> {
     let all = of(sizegate, "stuck", topic);
     let found = all.iter().map(|seen| {
@@ -505,8 +514,8 @@ fn java_consumers_that_reread_for_legitimate_reasons_are_not_reported_as_stuck()
         Program::java("Returning", version)
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &topic.name)
-            // `rebalances` is skipped for the `consumer` protocol. There, the broker sets the heartbeat interval, so that mode
-            // would take half a minute.
+            // `rebalances` is skipped for the `consumer` protocol. There, the broker sets the
+            // heartbeat interval, so that mode would take half a minute.
             .arg("modes", format!("groups,mirrors,beginning,table{more}"))
             .arg("p.heartbeat.interval.ms", 200)
             .arg("p.group.protocol", protocol)
@@ -622,7 +631,8 @@ fn a_connect_sink_task_that_keeps_restarting_or_rewinding_is_reported_as_stuck()
     let task = "/connectors/sink-fail/tasks/0";
     let mut batches = 0.0;
     for _ in 0..3 {
-        // Wait for a new fetch first, because the task's status shows its previous failure until it has restarted.
+        // Wait for a new fetch first, because the task's status shows its previous failure until it
+        // has restarted.
         batches = eventually(patience, "the task is served", || {
             let now = metric(&sizegate, "fetch_batch_bytes_count", &topics[0]);
             (now > batches).then_some(now)

@@ -1,6 +1,6 @@
-//! Tests `deploy/prometheus` and `deploy/grafana` with a real Prometheus that scrapes a running proxy. Every alert fires
-//! when it should, every rule evaluates, and every dashboard query returns data. The run provokes failures, because some
-//! queries are empty on a healthy system.
+//! Tests `deploy/prometheus` and `deploy/grafana` with a real Prometheus that scrapes a running
+//! proxy. Every alert fires when it should, every rule evaluates, and every dashboard query returns
+//! data. The run provokes failures, because some queries are empty on a healthy system.
 
 mod bypass;
 mod conditions;
@@ -23,7 +23,8 @@ use trouble::Trouble;
 
 use crate::dashboards::{DASHBOARDS, board, deploy, panels};
 
-/// The values for Grafana's `$__rate_interval` and `$__range`. The first spans several scrapes, and the second the whole run.
+/// The values for Grafana's `$__rate_interval` and `$__range`. The first spans several scrapes, and
+/// the second the whole run.
 const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";
 
@@ -229,7 +230,8 @@ fn queries_over(
             expr: filled(annotation["expr"].as_str().unwrap()).replace("[1m]", "[60s]"),
         });
     }
-    // A variable's query is `label_values(metric, label)`. Query the series that its values come from.
+    // A variable's query is `label_values(metric, label)`. Query the series that its values come
+    // from.
     for variable in array(&board["templating"]["list"]) {
         let Some(query) = variable["query"]["query"].as_str() else {
             continue;
@@ -320,8 +322,9 @@ fn assert_bars_are_named_by_labels_of_their_queries(
     }
 }
 
-/// Lists the rules that do not reflect the injected faults. Every rule must evaluate, every recorded series must have data,
-/// and the faults must raise their alerts. Panics if an outage alert fires.
+/// Lists the rules that do not reflect the injected faults. Every rule must evaluate, every
+/// recorded series must have data, and the faults must raise their alerts. Panics if an outage
+/// alert fires.
 fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
     let recording = prometheus.rules("record");
     let alerts = prometheus.rules("alert");
@@ -358,8 +361,8 @@ fn rules_that_do_not_show_it(prometheus: &Prometheus) -> Vec<String> {
     ];
     let untold = expected.iter().filter(|name| !told.contains(**name));
     lacking.extend(untold.map(|name| format!("alert {name}")));
-    // Check only that the outage alerts do not fire. A late scrape on a busy machine can make them pending, but
-    // they fire only after a full minute.
+    // Check only that the outage alerts do not fire. A late scrape on a busy machine can make them
+    // pending, but they fire only after a full minute.
     let firing = of_state(&|rule| rule["state"] == "firing");
     for name in OUTAGE_ALERTS {
         assert!(!firing.contains(name), "{name}: {firing:?}");

@@ -1,4 +1,5 @@
-//! Tests that sizegate detects lingering records (KAFKA-21068) of a real producer, without false positives.
+//! Tests that sizegate detects lingering records (KAFKA-21068) of a real producer, without false
+//! positives.
 
 mod advice;
 mod unconfirmed;
@@ -100,7 +101,8 @@ fn acknowledged(output: &Output) -> u64 {
         .unwrap()
 }
 
-/// Returns each large record's latency from creation to acknowledgement, as measured by the producer.
+/// Returns each large record's latency from creation to acknowledgement, as measured by the
+/// producer.
 fn took_ms(lines: &[Value]) -> Vec<f64> {
     lines
         .iter()
@@ -122,8 +124,9 @@ fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew()
             .arg("large", 2)
             .arg("rounds", 100)
             .spawn();
-        // A busy machine adds its own delays, which either hide the lingering or lengthen the reported time. So keep the producer
-        // sending until sizegate reports a delay that matches `linger.ms`.
+        // A busy machine adds its own delays, which either hide the lingering or lengthen the
+        // reported time. So keep the producer sending until sizegate reports a delay that matches
+        // `linger.ms`.
         let seen = eventually(HANG_TIMEOUT, "a record that lingers for a second", || {
             assert!(producer.is_running(), "{}", producer.output_tail());
             let seen = lingering(sizegate, &topic);
@@ -146,7 +149,8 @@ fn a_record_above_batch_size_is_reported_as_lingering_regardless_of_clock_skew()
         );
         let line = sizegate.log_line(&["sizegate::linger", &topic.name]);
         assert!(line.contains("linger_seconds="), "{line}");
-        // Regardless of load, sizegate must not report more records than were sent, or more delay than the producer measured.
+        // Regardless of load, sizegate must not report more records than were sent, or more delay
+        // than the producer measured.
         let suspects = suspects(sizegate, &topic);
         let told = sizegate
             .metrics()
@@ -177,8 +181,8 @@ fn a_producer_with_linger_ms_0_is_not_reported_as_lingering() {
         .arg("small", 300)
         .arg("large", 20)
         .run();
-    // A busy machine can delay a record enough to resemble lingering. So allow one report for each record that took at least 100
-    // ms by the producer's own measurement.
+    // A busy machine can delay a record enough to resemble lingering. So allow one report for each
+    // record that took at least 100 ms by the producer's own measurement.
     let kept = took_ms(&output.lines);
     let kept = kept.iter().filter(|ms| **ms >= 100.0).count();
     assert!(
@@ -218,7 +222,8 @@ fn ten_thousand_mixed_batches_of_three_producers_raise_no_alarm_under_any_skew()
     assert!(batches >= 10_000.0, "only {batches} batches");
 }
 
-/// Runs three producers with mixed traffic concurrently. Returns the number of batches, and the reports of lingering records.
+/// Runs three producers with mixed traffic concurrently. Returns the number of batches, and the
+/// reports of lingering records.
 fn mixed(shift_ms: i32) -> (f64, Vec<Value>) {
     let (kafka, sizegate) = pair();
     let topics: Vec<Topic> = (0..3)

@@ -1,5 +1,5 @@
-//! Tests that the number of metric series is bounded regardless of topic and client names, and that a deleted
-//! topic's series are removed.
+//! Tests that the number of metric series is bounded regardless of topic and client names, and that
+//! a deleted topic's series are removed.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -54,7 +54,8 @@ fn metric_cardinality_is_bounded_and_the_series_of_deleted_topics_are_removed() 
         }
         assert!(!fetch_stored(&sizegate.bootstrap(), &topic.name, 0, 1_024).is_empty());
     }
-    // Use topics that do not exist, and a different client id and software name for each connection.
+    // Use topics that do not exist, and a different client id and software name for each
+    // connection.
     for n in 0..300 {
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.client_id = Some(format!("client-{n}"));

@@ -1,5 +1,6 @@
-//! Tests that `refusals.topic` receives each refusal as a JSON record, and a summary during bursts. Failed writes are
-//! counted and do not delay clients. `refusals.record_key` identifies the refused record.
+//! Tests that `refusals.topic` receives each refusal as a JSON record, and a summary during bursts.
+//! Failed writes are counted and do not delay clients. `refusals.record_key` identifies the refused
+//! record.
 
 use kafka_protocol::records::RecordBatchDecoder;
 use serde_json::{Value, json};
@@ -53,7 +54,8 @@ fn send(
     (response.code, response.text.unwrap_or_default())
 }
 
-/// Sends an oversized batch and asserts that it is refused. `n` makes it unique, because a repeated batch counts as a loop.
+/// Sends an oversized batch and asserts that it is refused. `n` makes it unique, because a repeated
+/// batch counts as a loop.
 fn refused_once(connection: &mut Connection, topic: &Topic, n: usize) {
     let record = Record::filled(1_500 + n);
     assert_eq!(send(connection, topic, Codec::None, vec![record]).0, 10);
@@ -88,8 +90,8 @@ fn each_refusal_is_written_with_the_apis_fields_and_the_configured_key_format() 
             ];
             let (code, text) = send(&mut connection, &refused, codec, records.clone());
             assert_eq!(code, 10);
-            // The client's error message must not reveal the key, because readers of the client's log may not
-            // be allowed to see it.
+            // The client's error message must not reveal the key, because readers of the client's
+            // log may not be allowed to see it.
             assert!(
                 !text.contains("customer") && !text.contains("sha256"),
                 "{text}"
@@ -167,7 +169,8 @@ fn a_burst_of_refusals_is_summarised_and_the_summary_is_written_on_shutdown() {
         (&group["topic"], &group["gate"]),
         (&json!(topic.name), &json!("record"))
     );
-    // Use the count for the last hour, because on a slow machine some refusals may be older than ten minutes.
+    // Use the count for the last hour, because on a slow machine some refusals may be older than
+    // ten minutes.
     assert_eq!(group["last_hour"], 500);
     let minutes = group["by_minute"].as_array().unwrap();
     assert_eq!(
@@ -179,8 +182,9 @@ fn a_burst_of_refusals_is_summarised_and_the_summary_is_written_on_shutdown() {
     );
     let last = sizegate.json("/api/v1/refusals?limit=1")["refusals"][0]["id"].clone();
     assert_eq!(group["last_id"], last);
-    // At shutdown, sizegate waits only two seconds for the broker. Wait until the refusal records are stored, so that those two
-    // seconds are left for the summary. The broker may still append the summary after sizegate has exited.
+    // At shutdown, sizegate waits only two seconds for the broker. Wait until the refusal records
+    // are stored, so that those two seconds are left for the summary. The broker may still append
+    // the summary after sizegate has exited.
     wait_for(kafka, &refusals, 60);
     assert_eq!(sizegate.terminate(), 0);
     let told = wait_for(kafka, &refusals, 61);
@@ -213,7 +217,8 @@ fn refusal_records_that_cannot_be_written_are_counted_and_do_not_delay_clients()
         let metrics = sizegate.metrics();
         metrics.sum("refusal_records_total", &[("outcome", outcome)])
     };
-    // No refusal record has been written or has expired yet, so the client's responses did not wait for them.
+    // No refusal record has been written or has expired yet, so the client's responses did not wait
+    // for them.
     assert_eq!((count("written"), count("expired")), (0.0, 0.0));
     eventually(HANG_TIMEOUT, "all refusal records expire", || {
         (count("expired") == 20.0).then_some(())

@@ -1,5 +1,5 @@
-//! Tests how `admin.peers` merges the data of two replicas that serve one cluster. Counts are summed, each row names its replica,
-//! and an unreachable replica is reported.
+//! Tests how `admin.peers` merges the data of two replicas that serve one cluster. Counts are
+//! summed, each row names its replica, and an unreachable replica is reported.
 
 use serde_json::Value;
 use sizegate_test_support::{
@@ -62,7 +62,8 @@ fn the_api_and_page_merge_two_replicas_and_report_one_that_is_killed() {
     let alone = here.json("/api/v1/status?peers=1");
     assert_eq!(alone["replicas"].as_array().unwrap().len(), 1);
 
-    // List the other replica twice, by name and by address, and also this replica itself. Each must be counted once.
+    // List the other replica twice, by name and by address, and also this replica itself. Each must
+    // be counted once.
     let peers = [
         format!("localhost:{}", there.admin().port()),
         there.admin().to_string(),

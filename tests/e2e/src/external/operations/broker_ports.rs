@@ -1,4 +1,5 @@
-//! Tests broker ports that are derived from ids (`node_ports.count`) or translated (`node_ports.advertised_first`).
+//! Tests broker ports that are derived from ids (`node_ports.count`) or translated
+//! (`node_ports.advertised_first`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -16,8 +17,8 @@ use sizegate_test_support::{
 
 use crate::external::security::client_identity::haproxy::Haproxy;
 
-/// Scripted brokers that can join and leave instantly. Each names itself as the controller, so that a Metadata
-/// response shows which broker sent it.
+/// Scripted brokers that can join and leave instantly. Each names itself as the controller, so that
+/// a Metadata response shows which broker sent it.
 struct Fleet {
     bootstrap: Broker,
     brokers: BTreeMap<i32, Broker>,
@@ -42,8 +43,9 @@ impl Fleet {
     }
 
     fn broker(node_id: i32, live: &Live, serves_control_plane: bool) -> Broker {
-        // sizegate sends its own probe over a client's connection, with the control plane's client id. The client id therefore
-        // cannot distinguish a probe from a control plane request, so track the connections instead.
+        // sizegate sends its own probe over a client's connection, with the control plane's client
+        // id. The client id therefore cannot distinguish a probe from a control plane request, so
+        // track the connections instead.
         let logged_in = Arc::new(Mutex::new(BTreeSet::new()));
         let script = |logs_in: bool| {
             let live = Arc::clone(live);
@@ -84,7 +86,8 @@ impl Fleet {
 
 fn metadata(node_id: i32, live: &Live) -> MetadataResponse {
     let live = live.lock().unwrap();
-    // List the brokers in descending order, to show that a port conflict is decided by id and not by position in the list.
+    // List the brokers in descending order, to show that a port conflict is decided by id and not
+    // by position in the list.
     let brokers = live.iter().rev().map(|(node_id, port)| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(*node_id))
@@ -101,7 +104,8 @@ fn port_at(sizegate: &Sizegate, offset: i32) -> String {
     sizegate.node(offset + 1)
 }
 
-/// Lists each broker's id with its advertised port, as an offset from the first broker port. Port 0 is listed as `None`.
+/// Lists each broker's id with its advertised port, as an offset from the first broker port. Port 0
+/// is listed as `None`.
 fn advertised(sizegate: &Sizegate) -> Vec<(i32, Option<i32>)> {
     let response = admin::metadata(&mut Connection::open(sizegate.bootstrap()), &[]);
     let first: i32 = port_at(sizegate, 0)
@@ -166,7 +170,8 @@ fn a_connection_is_closed_when_its_port_is_reassigned_to_another_broker() {
     for connection in [&mut moved, &mut kept] {
         connection.ask(&MetadataRequest::default(), 12);
     }
-    // Broker 1 takes the port from broker 1001, because the lower id wins. Broker 1001 keeps running.
+    // Broker 1 takes the port from broker 1001, because the lower id wins. Broker 1001 keeps
+    // running.
     fleet.add(1);
     assert_eq!(advertised(&sizegate)[0], (1, Some(1)));
     assert!(moved.is_closed_within(HANG_TIMEOUT));
@@ -249,7 +254,8 @@ fn real_brokers_that_join_get_ports_until_none_is_left() {
     assert_eq!(advertised(&sizegate), [(1, Some(1)), (2, Some(0))]);
     let topic = kafka.topic("joined", 2, &[]);
     for partition in 0..2 {
-        // `latest_offset` connects to the partition's leader at the address that sizegate advertises.
+        // `latest_offset` connects to the partition's leader at the address that sizegate
+        // advertises.
         assert_eq!(
             admin::latest_offset(&sizegate.bootstrap(), &topic.name, partition),
             0

@@ -14,14 +14,16 @@ use sizegate_test_support::{
 
 use crate::deploy::check;
 
-/// One of several sizegate processes that share a configuration. Each listens on its own IP address.
+/// One of several sizegate processes that share a configuration. Each listens on its own IP
+/// address.
 struct Replica {
     process: Supervised,
     admin: SocketAddr,
     ip: &'static str,
 }
 
-/// The settings that all replicas share. Every replica advertises the load balancer's address to clients.
+/// The settings that all replicas share. Every replica advertises the load balancer's address to
+/// clients.
 #[derive(Clone, Copy)]
 struct Fleet<'a> {
     kafka: &'a Kafka,
@@ -59,7 +61,8 @@ impl Fleet<'_> {
         replica
     }
 
-    /// Replaces a replica as a rolling update does: sends SIGTERM, waits for the exit, and starts a new one at the same address.
+    /// Replaces a replica as a rolling update does: sends SIGTERM, waits for the exit, and starts a
+    /// new one at the same address.
     fn replace(self, replica: &mut Replica) {
         replica.process.signal("TERM");
         let code = replica.process.wait(HANG_TIMEOUT);
@@ -68,7 +71,8 @@ impl Fleet<'_> {
     }
 }
 
-/// Starts a TCP load balancer. Each new connection goes to the next replica that accepts it, as with HAProxy's `redispatch`.
+/// Starts a TCP load balancer. Each new connection goes to the next replica that accepts it, as
+/// with HAProxy's `redispatch`.
 fn balance(port: u16, to: &'static [&'static str]) {
     let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let turn = Arc::new(AtomicUsize::new(0));
@@ -120,7 +124,8 @@ fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
         .arg("partitions", 3)
         .arg("records", RECORDS)
         .arg("per_second", 1500);
-    // The producer pauses until both replicas have been replaced, so that some records are sent after the restarts.
+    // The producer pauses until both replicas have been replaced, so that some records are sent
+    // after the restarts.
     let resume = producer.dir().join("go-on");
     let producer = producer
         .arg("hold_at", 10_000)
@@ -164,7 +169,8 @@ fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
     );
 
     let replica = fleet.start("127.0.0.1");
-    // Retry, because `check --ready` waits only two seconds for a response, which a busy machine can exceed.
+    // Retry, because `check --ready` waits only two seconds for a response, which a busy machine
+    // can exceed.
     let is_ready = |env: &[(&str, String)]| {
         eventually(HANG_TIMEOUT, "ready", || {
             let ready = check(&["--ready"], env);
@@ -172,7 +178,8 @@ fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
         })
     };
     assert_eq!(String::from_utf8_lossy(&is_ready(&env)), "ready\n");
-    // `check --ready` must work without bootstrap servers, because they may be given only on the command line of `run`.
+    // `check --ready` must work without bootstrap servers, because they may be given only on the
+    // command line of `run`.
     is_ready(&env[1..]);
     drop(replica);
 

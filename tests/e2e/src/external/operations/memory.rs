@@ -1,5 +1,5 @@
-//! Tests that sizegate stays within its memory limit. A request that can never fit is refused with a message that names the
-//! limit. All other requests are served.
+//! Tests that sizegate stays within its memory limit. A request that can never fit is refused with
+//! a message that names the limit. All other requests are served.
 
 mod batches;
 pub(super) mod footprint;
@@ -49,7 +49,8 @@ fn a_batch_too_large_for_the_memory_limit_names_the_setting_and_passes_once_it_i
     let topic = kafka.topic("never-fits", 1, &[("max.message.bytes", "50000000")]);
     let window = batches::zstd_window(27, 130);
     let large = batches::ordinary(Codec::None, 30_000_000);
-    // The second configuration must keep working, because the documentation of release 0.2.0 contains it.
+    // The second configuration must keep working, because the documentation of release 0.2.0
+    // contains it.
     for (memory, fits) in [
         ("limit: 64MiB", false),
         ("limit: 256MiB, budget: 128MiB", true),

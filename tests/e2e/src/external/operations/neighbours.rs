@@ -1,5 +1,5 @@
-//! Tests that a real client is no more disrupted through sizegate than on a direct connection. The disruptions are other clients'
-//! slow uploads, a throttled tenant and a restart.
+//! Tests that a real client is no more disrupted through sizegate than on a direct connection. The
+//! disruptions are other clients' slow uploads, a throttled tenant and a restart.
 
 use std::io::Write as _;
 use std::net::Shutdown;
@@ -16,9 +16,10 @@ use sizegate_test_support::{
 
 const NEIGHBOURS: usize = 10;
 
-/// Runs a scenario three times: directly against the broker, through a sidecar without rules, and through a sidecar that must
-/// buffer every request. The scenario returns the time that the well-behaved client took. Its last argument is a callback that
-/// checks the proxy's metrics. The scenario must call it while the other clients are still active.
+/// Runs a scenario three times: directly against the broker, through a sidecar without rules, and
+/// through a sidecar that must buffer every request. The scenario returns the time that the
+/// well-behaved client took. Its last argument is a callback that checks the proxy's metrics. The
+/// scenario must call it while the other clients are still active.
 fn compare(name: &str, scenario: impl Fn(&Kafka, &str, &dyn Fn()) -> u64) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     println!(

@@ -1,4 +1,5 @@
-//! Tests sizegate in front of brokers with older protocol versions, and in front of a broker that is not Apache Kafka.
+//! Tests sizegate in front of brokers with older protocol versions, and in front of a broker that
+//! is not Apache Kafka.
 
 mod reading;
 mod redpanda;
@@ -83,7 +84,8 @@ fn works_with(versions: Versions) {
     );
     assert!(consume(&mut connection, &topic, fetch) == [value.clone()]);
 
-    // sizegate enforces a learned limit, and its own producer writes the refusal to `refusals.topic`.
+    // sizegate enforces a learned limit, and its own producer writes the refusal to
+    // `refusals.topic`.
     let refused =
         logged_in(&sizegate.node(small_leader)).produce(produce, -1, &record(&small, &[0; 3000]));
     assert_eq!(refused[0].code, MESSAGE_TOO_LARGE);
@@ -171,8 +173,8 @@ fn a_broker_that_has_moved_is_found_again_without_a_control_plane_login() {
     logged_in(&sizegate.bootstrap()).ask(&MetadataRequest::default(), 5);
     relay.advertise(leader, port);
 
-    // Simulate a client that gets its metadata from another replica. This replica then sees only connections to the broker's
-    // port, and no Metadata response with the new address.
+    // Simulate a client that gets its metadata from another replica. This replica then sees only
+    // connections to the broker's port, and no Metadata response with the new address.
     eventually(
         HANG_TIMEOUT,
         "the broker is reached at its new address",

@@ -29,7 +29,8 @@ fn a_broker_that_advertises_the_proxys_port_fails_readiness_and_causes_no_loop()
     let labels = [("node_id", "1"), ("reason", "own_address")];
     assert_eq!(metrics.sum("broker_unusable", &labels), 1.0);
 
-    // When a client connects to that broker's port, the proxy closes the connection instead of connecting to itself.
+    // When a client connects to that broker's port, the proxy closes the connection instead of
+    // connecting to itself.
     for _ in 0..3 {
         let mut connection = Connection::open(format!("127.0.0.1:{first}"));
         connection.client_id = Some("checkout".into());

@@ -1,4 +1,5 @@
-//! Tests configuration reloads on SIGHUP, on a file change and on a ConfigMap symlink swap. An invalid file changes nothing.
+//! Tests configuration reloads on SIGHUP, on a file change and on a ConfigMap symlink swap. An
+//! invalid file changes nothing.
 
 use std::io::Write;
 use std::os::unix::fs::symlink;
@@ -71,7 +72,8 @@ fn folder() -> (tempfile::TempDir, PathBuf) {
 #[test]
 fn a_config_change_during_startup_is_applied() {
     let (dir, file) = folder();
-    // The secret is a FIFO. sizegate opens it after reading the configuration, and blocks until the test writes to it.
+    // The secret is a FIFO. sizegate opens it after reading the configuration, and blocks until the
+    // test writes to it.
     let secret = dir.path().join("secret");
     assert!(
         Command::new("mkfifo")
@@ -120,7 +122,8 @@ fn sighup_or_a_changed_file_applies_the_new_config_to_open_sessions() {
 #[test]
 fn a_configmap_symlink_swap_triggers_a_reload() {
     let dir = tempfile::tempdir().unwrap();
-    // Use the kubelet's layout: the file is a symlink into `..data`, which is itself a symlink that is replaced atomically.
+    // Use the kubelet's layout: the file is a symlink into `..data`, which is itself a symlink that
+    // is replaced atomically.
     let write = |version: &str, text: &str| {
         let folder = dir.path().join(version);
         std::fs::create_dir(&folder).unwrap();

@@ -1,18 +1,23 @@
-//! The soak test (`make soak`, run manually): three brokers, two proxies, and producers and consumers from five client
-//! libraries. The proxies refuse, divert and replace records, use TLS on both sides and have a sidecar's memory limit.
-//! [`faults`] disrupts the cluster, [`crate::soak::oracle`] checks the records, and [`resources`] checks the proxies.
-//! `SIZEGATE_SOAK_SECONDS` sets the duration (default 3600) and `SIZEGATE_SOAK_SEED` the random seed.
+//! The soak test (`make soak`, run manually): three brokers, two proxies, and producers and
+//! consumers from five client libraries. The proxies refuse, divert and replace records, use TLS on
+//! both sides and have a sidecar's memory limit. [`faults`] disrupts the cluster,
+//! [`crate::soak::oracle`] checks the records, and [`resources`] checks the proxies.
+//! `SIZEGATE_SOAK_SECONDS` sets the duration (default 3600) and `SIZEGATE_SOAK_SEED` the random
+//! seed.
 //!
-//! A producer (`role=produce`) writes one line per record to the file `out`. The line has the record's number, value size,
-//! partition, send time, result time, offset and result. Times are in ms since 1970. The result is `ok`, `size` (refused for its
-//! size) or another error. Each value begins with the producer's name and the record's number, as `NAME NUMBER `.
+//! A producer (`role=produce`) writes one line per record to the file `out`. The line has the
+//! record's number, value size, partition, send time, result time, offset and result. Times are in
+//! ms since 1970. The result is `ok`, `size` (refused for its size) or another error. Each value
+//! begins with the producer's name and the record's number, as `NAME NUMBER `.
 //!
-//! One record in `every` has a size from `specials`. By default, only those records are sent in a batch of their own. With
-//! `single`, all records are sent that way. With `mixed` (Java and librdkafka only), none are. `ca` is the file of the
-//! certificate authority. The producer exits when the file `stop` exists.
+//! One record in `every` has a size from `specials`. By default, only those records are sent in a
+//! batch of their own. With `single`, all records are sent that way. With `mixed` (Java and
+//! librdkafka only), none are. `ca` is the file of the certificate authority. The producer exits
+//! when the file `stop` exists.
 //!
-//! A consumer (`role=consume`) writes each record's topic, partition, offset, name, number and size until it reaches the
-//! offsets in the file `ends`. The reader (`role=read`) writes the same fields, but uses neither a group nor a proxy.
+//! A consumer (`role=consume`) writes each record's topic, partition, offset, name, number and size
+//! until it reaches the offsets in the file `ends`. The reader (`role=read`) writes the same
+//! fields, but uses neither a group nor a proxy.
 //!
 //! The second proxy is never killed, so its memory and file descriptor use cover the whole run.
 
@@ -43,7 +48,8 @@ use crate::soak::{DIVERTING, LEARNED, LIMITS, PLACEHOLDER, REPLACING, RULED, SID
 const BROKERS: i32 = 3;
 const PARTITIONS: i32 = 6;
 
-/// Returns the size of an uncompressed batch with one value of this size. A broker compares the result with `max.message.bytes`.
+/// Returns the size of an uncompressed batch with one value of this size. A broker compares the
+/// result with `max.message.bytes`.
 fn batch_bytes(value: usize) -> usize {
     let varint = |value: usize| match value * 2 {
         ..0x80 => 1,
@@ -51,8 +57,8 @@ fn batch_bytes(value: usize) -> usize {
         0x4000..0x20_0000 => 3,
         _ => unreachable!("values are small"),
     };
-    // The fields are the attributes, the timestamp and offset deltas, a null key, the value with its length,
-    // and the header count.
+    // The fields are the attributes, the timestamp and offset deltas, a null key, the value with
+    // its length, and the header count.
     let record = 1 + 1 + 1 + 1 + varint(value) + value + 1;
     61 + varint(record) + record
 }
@@ -118,7 +124,8 @@ fn an_hour_of_faults_causes_no_loss_duplicate_wrong_verdict_or_resource_leak() {
         }
         watch.join().expect("the proxies can be measured")
     });
-    // Print the results so far. If a client has stalled, the wait for it panics and the final report is never printed.
+    // Print the results so far. If a client has stalled, the wait for it panics and the final
+    // report is never printed.
     println!("{}\n{:?}", wrong.join("\n"), world.counts);
     for (n, (proxy, usage)) in (1..).zip(world.proxies.iter().zip(&usage)) {
         let mut proxy = lock(proxy);
@@ -169,14 +176,16 @@ fn finish(clients: Vec<Running>) -> impl Iterator<Item = String> {
 
 impl World {
     fn new(duration: Duration) -> Self {
-        // About half of the injected pauses exceed the session timeout below, so the controller fences the paused broker.
+        // About half of the injected pauses exceed the session timeout below, so the controller
+        // fences the paused broker.
         let options = KafkaOptions {
             tls: true,
             ..KafkaOptions::nodes(BROKERS)
         }
         .apart(1..=BROKERS)
         .property("broker.session.timeout.ms", "6000")
-        // Only the injected faults may change a leader, because a change of leader loses records that are sent with `acks=0`.
+        // Only the injected faults may change a leader, because a change of leader loses records
+        // that are sent with `acks=0`.
         .property("auto.leader.rebalance.enable", "false");
         let kafka = Kafka::start(LATEST_KAFKA, options);
         let limit = batch_bytes(LIMITS[1]).to_string();
@@ -225,8 +234,8 @@ impl World {
         }
     }
 
-    /// Prepares the `n`th client. Clients are assigned to the proxies alternately and never move, so each
-    /// proxy's load is constant.
+    /// Prepares the `n`th client. Clients are assigned to the proxies alternately and never move,
+    /// so each proxy's load is constant.
     fn program(&self, n: usize, name: &str, client: Client) -> Program {
         let ca = self.kafka.certs().ca();
         let program = client
@@ -246,7 +255,8 @@ impl World {
 
     fn start_writer(&self, n: usize, writer: &Writer, seed: u64) -> Running {
         let specials: Vec<String> = writer.specials.iter().map(usize::to_string).collect();
-        // Producers with `acks=0` use the first proxy, because a drain is their hardest case and only that proxy is drained.
+        // Producers with `acks=0` use the first proxy, because a drain is their hardest case and
+        // only that proxy is drained.
         let place = if writer.is_unawaited() { 0 } else { n };
         let mut program = self
             .program(place, writer.name, writer.client)
@@ -324,7 +334,8 @@ impl World {
         usage
     }
 
-    /// Writes the end offset of every partition to `ends`. The file is created atomically, because the consumers poll for it.
+    /// Writes the end offset of every partition to `ends`. The file is created atomically, because
+    /// the consumers poll for it.
     fn write_ends(&self) {
         let ends = || {
             let mut text = String::new();
@@ -336,7 +347,8 @@ impl World {
             }
             text
         };
-        // Wait until the offsets stop changing, because a producer with `acks=0` exits before its last records are stored.
+        // Wait until the offsets stop changing, because a producer with `acks=0` exits before its
+        // last records are stored.
         let mut earlier = String::new();
         let mut text = ends();
         while text != earlier {

@@ -1,4 +1,5 @@
-//! Runs the producers and consumers that must keep working at every step of the manual. Each producer writes to every topic.
+//! Runs the producers and consumers that must keep working at every step of the manual. Each
+//! producer writes to every topic.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -21,14 +22,16 @@ struct Topic {
     traffic: Traffic,
     ledger: Ledger,
     consumer: Option<Running>,
-    /// The consumer's output file. `read_bytes` and `read_lines` count how much of this file has been passed to `ledger`.
+    /// The consumer's output file. `read_bytes` and `read_lines` count how much of this file has
+    /// been passed to `ledger`.
     out: PathBuf,
     read_bytes: usize,
     read_lines: usize,
 }
 
 impl Topic {
-    /// Restarts the consumer at the endpoint `to`. The consumer resumes after the last record in its output file.
+    /// Restarts the consumer at the endpoint `to`. The consumer resumes after the last record in
+    /// its output file.
     fn connect(&mut self, to: &Endpoint) {
         self.consumer = None;
         let read = fs::read_to_string(&self.out).unwrap_or_default();
@@ -79,13 +82,13 @@ pub type Harms = BTreeMap<(String, Client, Harm), usize>;
 
 pub struct Applications {
     pub clients: Vec<Client>,
-    /// The endpoint that the producers connect to. A consumer uses the value that this field had when the consumer was last
-    /// started.
+    /// The endpoint that the producers connect to. A consumer uses the value that this field had
+    /// when the consumer was last started.
     pub endpoint: Endpoint,
     /// The settings that the manual has changed in each producer.
     pub settings: HashMap<Client, String>,
-    /// The topics for which a client uses a separate producer. If a client has such a producer, its entry in `settings` applies
-    /// only to that producer.
+    /// The topics for which a client uses a separate producer. If a client has such a producer, its
+    /// entry in `settings` applies only to that producer.
     pub own_producers: HashMap<Client, Vec<String>>,
     topics: Vec<Topic>,
     /// The broker's plain listener.
@@ -127,7 +130,8 @@ impl Applications {
         all.find(|traffic| traffic.topic == name).unwrap()
     }
 
-    /// Moves the consumers of the topics that `is_moved` selects to the producers' endpoint, by restarting them.
+    /// Moves the consumers of the topics that `is_moved` selects to the producers' endpoint, by
+    /// restarting them.
     pub fn move_consumers(&mut self, is_moved: impl Fn(&str) -> bool) {
         let topics = self.topics.iter_mut();
         for topic in topics.filter(|topic| is_moved(&topic.traffic.topic)) {
@@ -135,8 +139,8 @@ impl Applications {
         }
     }
 
-    /// Sends a backlog from every producer. Panics if a consumer stops, or if a record's outcome differs from what the manual
-    /// states.
+    /// Sends a backlog from every producer. Panics if a consumer stops, or if a record's outcome
+    /// differs from what the manual states.
     #[track_caller]
     pub fn send_backlogs(&mut self, step: &str) {
         let sent = self.send();
@@ -214,7 +218,8 @@ impl Applications {
         })
     }
 
-    /// Waits until the consumers have read their topics, and counts the records in `sent` that have an unexpected outcome.
+    /// Waits until the consumers have read their topics, and counts the records in `sent` that have
+    /// an unexpected outcome.
     pub fn harms(&mut self, sent: &[(Client, Sent)]) -> Harms {
         let mut harms = Harms::new();
         for topic in &mut self.topics {

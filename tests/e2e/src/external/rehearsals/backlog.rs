@@ -1,8 +1,8 @@
 //! Builds the backlog of one producer.
 //!
-//! A backlog is a file with a line for each record: `TOPIC AGE_MS PREFIX TEXT`. The record's value is `PREFIX`, decoded from
-//! hexadecimal, followed by `TEXT`. `TEXT` starts with the record's id and a colon. An empty line makes the producer wait until
-//! its earlier records have been sent.
+//! A backlog is a file with a line for each record: `TOPIC AGE_MS PREFIX TEXT`. The record's value
+//! is `PREFIX`, decoded from hexadecimal, followed by `TEXT`. `TEXT` starts with the record's id
+//! and a colon. An empty line makes the producer wait until its earlier records have been sent.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
@@ -13,8 +13,8 @@ use sizegate_test_support::batch::{put_varint, random};
 
 use super::clients::Client;
 
-/// The number of medium-sized records at the start of a backlog. They fill one kafka-go batch, which holds at most 100
-/// records.
+/// The number of medium-sized records at the start of a backlog. They fill one kafka-go batch,
+/// which holds at most 100 records.
 const MEDIUM_RECORDS: usize = 100;
 const MEDIUM_BYTES: usize = 20_000;
 /// The number of oversized records in a backlog for one topic.
@@ -27,7 +27,8 @@ static TEXT: LazyLock<String> =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Text,
-    /// An Avro record with one string field, preceded by the schema registry header for schema id 1.
+    /// An Avro record with one string field, preceded by the schema registry header for schema
+    /// id 1.
     Avro,
 }
 
@@ -35,13 +36,15 @@ pub enum Format {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     Delivered,
-    /// The producer reports an error. Neighbouring records may fail too, except with the Java client.
+    /// The producer reports an error. Neighbouring records may fail too, except with the Java
+    /// client.
     Refused,
     /// The producer sees success, and the record arrives only after a redrive.
     Diverted,
 }
 
-/// The traffic of one topic: two bursts of small records. The second burst also contains oversized records.
+/// The traffic of one topic: two bursts of small records. The second burst also contains oversized
+/// records.
 #[derive(Debug, Clone)]
 pub struct Traffic {
     pub topic: String,
@@ -55,7 +58,8 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Returns traffic whose oversized records exceed the limits in all guides, but are within Kafka's default limit.
+    /// Returns traffic whose oversized records exceed the limits in all guides, but are within
+    /// Kafka's default limit.
     pub fn new(topic: &str, format: Format) -> Self {
         Self {
             topic: topic.to_owned(),
@@ -83,7 +87,8 @@ pub struct Sent {
     pub has_failed: bool,
 }
 
-/// Builds a backlog that interleaves the traffic of all `topics`. Returns the content of the file, and the records in it.
+/// Builds a backlog that interleaves the traffic of all `topics`. Returns the content of the file,
+/// and the records in it.
 pub fn build(round: usize, client: Client, topics: &[&Traffic]) -> (String, Vec<Sent>) {
     let mut file = String::new();
     let mut records = Vec::new();

@@ -23,7 +23,8 @@ pub const CLIENTS: [Client; 5] = [
     Client::KafkaGo,
 ];
 
-/// The Go clients, each with its name in the manual. In these clients, the record size limit also sets the batch size.
+/// The Go clients, each with its name in the manual. In these clients, the record size limit also
+/// sets the batch size.
 pub const GO_CLIENTS: [(Client, &str); 3] = [
     (Client::FranzGo, "franz-go"),
     (Client::Sarama, "sarama"),
@@ -77,8 +78,8 @@ impl Endpoint {
         format!("security.protocol={protocol}\nsasl.mechanism=PLAIN\n{credentials}\n")
     }
 
-    /// Configures a Java or librdkafka program with this endpoint's address and with `properties`. Each line of `properties` is
-    /// one `key=value` pair.
+    /// Configures a Java or librdkafka program with this endpoint's address and with `properties`.
+    /// Each line of `properties` is one `key=value` pair.
     pub fn configure(&self, program: Program, properties: &str) -> Program {
         let properties = properties.lines().map(|line| line.split_once('=').unwrap());
         properties.fold(
@@ -99,8 +100,8 @@ impl Client {
         self != Self::KafkaGo
     }
 
-    /// Sends the backlog in `file`, and returns the line numbers of the failed records. `settings` is the manual's
-    /// configuration snippet for this client.
+    /// Sends the backlog in `file`, and returns the line numbers of the failed records. `settings`
+    /// is the manual's configuration snippet for this client.
     pub fn send(self, to: &Endpoint, settings: &str, file: &Path) -> HashSet<usize> {
         let go = |name| {
             let program = Program::go("backlog").arg("client", name);

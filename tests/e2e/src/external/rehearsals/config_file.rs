@@ -1,5 +1,5 @@
-//! Provides the edits that the guides ask a reader to make in `sizegate.yaml`. The functions edit the file as text, without
-//! parsing the YAML.
+//! Provides the edits that the guides ask a reader to make in `sizegate.yaml`. The functions edit
+//! the file as text, without parsing the YAML.
 
 use regex::Regex;
 

@@ -34,7 +34,8 @@ fn the_main_path_costs_only_the_records_that_its_pages_state() {
     rollout::follow(&mut reader, choices);
     diverting::follow(&mut reader, |reader| {
         reader.applications.add(Traffic {
-            // The side topic must not expire a record immediately just because its timestamp is older than `retention.ms`.
+            // The side topic must not expire a record immediately just because its timestamp is
+            // older than `retention.ms`.
             oversized_age_ms: 8 * 24 * 3_600_000,
             ..Traffic::new("logs", Format::Text)
         });
@@ -43,7 +44,8 @@ fn the_main_path_costs_only_the_records_that_its_pages_state() {
     removal::follow(&mut reader);
 }
 
-/// Returns traffic with short backlogs. Use it for a topic where the test does not need full batches.
+/// Returns traffic with short backlogs. Use it for a topic where the test does not need full
+/// batches.
 fn light(topic: &str, format: Format) -> Traffic {
     Traffic {
         burst_records: 300,
@@ -87,7 +89,8 @@ fn the_claim_check_costs_no_record_from_the_rollout_to_its_removal() {
     claim_removal::follow(&mut reader);
 }
 
-/// Returns a reader whose rule for `logs` diverts records above `limit` and replaces them with placeholders.
+/// Returns a reader whose rule for `logs` diverts records above `limit` and replaces them with
+/// placeholders.
 fn with_placeholders(traffic: Traffic, configs: &[(&str, &str)], limit: &str) -> Reader {
     let mut reader = Reader::new(false, traffic, configs);
     reader.create_file_with_login(&Guide::read("docs/rollout.md").block("cluster:"));
@@ -108,8 +111,8 @@ fn with_placeholders(traffic: Traffic, configs: &[(&str, &str)], limit: &str) ->
 
 #[test]
 fn placeholders_cost_no_record_of_a_topic_with_a_compression_type() {
-    // The rule's limit is low, so the diverted records are small. The rest of a full batch is then almost as large as the
-    // topic's limit.
+    // The rule's limit is low, so the diverted records are small. The rest of a full batch is then
+    // almost as large as the topic's limit.
     let traffic = Traffic {
         oversized_bytes: 70_000,
         ..Traffic::new("logs", Format::Text)

@@ -1,5 +1,5 @@
-//! Follows the pages of the manual step by step, with one module for each page. A test fails if a page has a step or code block
-//! that the module does not handle.
+//! Follows the pages of the manual step by step, with one module for each page. A test fails if a
+//! page has a step or code block that the module does not handle.
 
 pub mod claim_check;
 pub mod claim_removal;

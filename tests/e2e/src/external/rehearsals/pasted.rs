@@ -1,4 +1,5 @@
-//! Passes the log line of a refused batch to `explain --error`, and applies exactly the changes that the answer lists.
+//! Passes the log line of a refused batch to `explain --error`, and applies exactly the changes
+//! that the answer lists.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -23,8 +24,9 @@ const SMALL_RECORDS: usize = 15_000;
 const LARGE_BYTES: usize = 5_000_000;
 const UPLOAD: Duration = Duration::from_secs(12);
 
-/// Returns producer settings that raise the client's own size limit and let the client fill its batches. The linger
-/// must outlast the reading of the backlog on a busy machine. librdkafka ends its linger when the program flushes.
+/// Returns producer settings that raise the client's own size limit and let the client fill its
+/// batches. The linger must outlast the reading of the backlog on a busy machine. librdkafka ends
+/// its linger when the program flushes.
 fn raised(client: Client) -> &'static str {
     match client {
         Client::FranzGo => {
@@ -62,8 +64,8 @@ impl Case {
         }
     }
 
-    /// Sends the `large` value, if any, and then many records that are smaller than a ticket. Returns whether the client
-    /// reports no failure.
+    /// Sends the `large` value, if any, and then many records that are smaller than a ticket.
+    /// Returns whether the client reports no failure.
     fn send(&self, sizegate: &Sizegate, settings: &str, large: Option<&[u8]>) -> bool {
         let small = Vec::from_iter((0..SMALL_RECORDS).map(|index| random(200, index as u64)));
         let mut backlog = String::new();
@@ -85,8 +87,9 @@ impl Case {
         self.client.send(&to, settings, &file).is_empty()
     }
 
-    /// Causes a refusal and passes its log line to `explain`. Returns two values: the full answer, and the change that
-    /// `explain` suggests from the log line alone, without using the configuration.
+    /// Causes a refusal and passes its log line to `explain`. Returns two values: the full answer,
+    /// and the change that `explain` suggests from the log line alone, without using the
+    /// configuration.
     fn explain_refusal(&self, yaml: &str, large: Option<&[u8]>) -> (Value, Value) {
         let sizegate = Sizegate::start(self.kafka, yaml);
         self.send(&sizegate, raised(self.client), large);

@@ -1,5 +1,5 @@
-//! Tests raising a producer's size limit as `explain` and the refusal messages advise. In the clients tested here, that limit
-//! also sets the batch size.
+//! Tests raising a producer's size limit as `explain` and the refusal messages advise. In the
+//! clients tested here, that limit also sets the batch size.
 
 use std::collections::HashMap;
 use std::fs;
@@ -20,7 +20,8 @@ use crate::trust::claim_check;
 
 const LARGE_BYTES: usize = 5_000_000;
 
-/// A producer that writes to two topics: `topic`, which has the large values, and `other_topic`. Both topics share one rule.
+/// A producer that writes to two topics: `topic`, which has the large values, and `other_topic`.
+/// Both topics share one rule.
 struct Setup {
     kafka: &'static Kafka,
     store: Store,
@@ -61,8 +62,8 @@ impl Setup {
         format!("{}rules: {}\n", claim_check(&self.store), json!(self.rules))
     }
 
-    /// Starts sizegate and the applications. The applications' small values are smaller than a ticket, so offloading cannot
-    /// shrink a batch of such values.
+    /// Starts sizegate and the applications. The applications' small values are smaller than a
+    /// ticket, so offloading cannot shrink a batch of such values.
     fn start(&self, settings: &str) -> (Sizegate, Applications) {
         let sizegate = Sizegate::start(self.kafka, &self.yaml());
         let mut applications = Applications::new(self.kafka.bootstrap(), endpoint(&sizegate));
@@ -79,7 +80,8 @@ impl Setup {
         (sizegate, applications)
     }
 
-    /// Asserts that every record arrives when the topic has its own producer, and that only the large values are offloaded.
+    /// Asserts that every record arrives when the topic has its own producer, and that only the
+    /// large values are offloaded.
     fn assert_harmless(&self, settings: &str) {
         let (sizegate, mut applications) = self.start(settings);
         applications
@@ -160,7 +162,8 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
             "kafka-go, the limit for a record",
         ),
     ] {
-        // Only the producer's limit is raised. The other topic has no rule, so its oversized batches cannot be offloaded.
+        // Only the producer's limit is raised. The other topic has no rule, so its oversized
+        // batches cannot be offloaded.
         let block = guide().block(setting);
         let settings = block.lines().next().unwrap();
         let mut setup = Setup::new(client);
@@ -179,7 +182,8 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
                 "uncompressed_bytes too, in a copy of the rule for that topic alone.",
             ]
             .map(str::to_owned);
-            // The warning about franz-go's other records leaves no room for the rule, which `explain` then states.
+            // The warning about franz-go's other records leaves no room for the rule, which
+            // `explain` then states.
             let lead = if refusal["topic"] == setup.topic {
                 "Offloading cannot shrink small records. For the remedy,"
             } else {
@@ -248,9 +252,11 @@ fn a_producer_of_several_topics_loses_nothing_if_each_of_them_is_raised() {
 
 #[test]
 fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
-    /// A size for which sizegate's own stall timeout is 24 seconds. That of a much smaller value would end the upload early.
+    /// A size for which sizegate's own stall timeout is 24 seconds. That of a much smaller value
+    /// would end the upload early.
     const VALUE_BYTES: usize = LARGE_BYTES;
-    /// The upload duration. It exceeds the clients' default timeouts, which are at most ten seconds.
+    /// The upload duration. It exceeds the clients' default timeouts, which are at most ten
+    /// seconds.
     const UPLOAD_SECONDS: usize = 13;
     let kafka = Kafka::shared(LATEST_KAFKA);
     let bucket = Bucket::new(Server::S3sFs);
@@ -268,12 +274,14 @@ fn the_guides_timeouts_outlast_an_upload_that_the_clients_defaults_do_not() {
         (GO_CLIENTS.len() * VALUE_BYTES / UPLOAD_SECONDS) as u64,
     ));
     for (seed, (_, name)) in (0..).zip(GO_CLIENTS) {
-        // The value is incompressible binary data, so it goes into the hexadecimal `PREFIX` field of the backlog line.
+        // The value is incompressible binary data, so it goes into the hexadecimal `PREFIX` field
+        // of the backlog line.
         let value = sizegate_test_support::batch::random(VALUE_BYTES, seed);
         let prefix = data_encoding::HEXLOWER.encode(&value);
         fs::write(dir.join(name), format!("{topic} 0 {prefix} {name}:\n")).unwrap();
     }
-    // The clients start together, because an upload takes the full time only while it shares the link with the others.
+    // The clients start together, because an upload takes the full time only while it shares the
+    // link with the others.
     let failed = std::thread::scope(|scope| {
         let clients = GO_CLIENTS
             .into_iter()

@@ -1,5 +1,5 @@
-//! Simulates a reader of the manual. The reader has a secured cluster with running applications, one configuration file, and
-//! one Kafka login for sizegate.
+//! Simulates a reader of the manual. The reader has a secured cluster with running applications,
+//! one configuration file, and one Kafka login for sizegate.
 //!
 //! Invariant: the login has only the permissions that the steps so far have named.
 
@@ -39,7 +39,8 @@ pub struct Reader {
     pub kafka: Kafka,
 }
 
-/// Starts a broker with ACLs. The broker's SASL listener is behind `firewall`, and uses TLS if `has_tls` is set.
+/// Starts a broker with ACLs. The broker's SASL listener is behind `firewall`, and uses TLS if
+/// `has_tls` is set.
 fn start_kafka(firewall: &Firewall, has_tls: bool) -> Kafka {
     let protocol = if has_tls {
         "SASL_SSL"
@@ -66,8 +67,9 @@ fn start_kafka(firewall: &Firewall, has_tls: bool) -> Kafka {
 }
 
 impl Reader {
-    /// Starts the broker and the applications, and checks that no record is lost without sizegate. Creates two topics:
-    /// [`UNMATCHED`], and the topic named in `traffic`. `configs` applies only to the latter.
+    /// Starts the broker and the applications, and checks that no record is lost without sizegate.
+    /// Creates two topics: [`UNMATCHED`], and the topic named in `traffic`. `configs` applies only
+    /// to the latter.
     pub fn new(has_tls: bool, traffic: Traffic, configs: &[(&str, &str)]) -> Self {
         let firewall = Firewall::start();
         let dir = new_dir("reader");
@@ -141,7 +143,8 @@ impl Reader {
         }
     }
 
-    /// For each step of a guide, grants the permissions that the step names and then passes the step to `follow`.
+    /// For each step of a guide, grants the permissions that the step names and then passes the
+    /// step to `follow`.
     pub fn read(&mut self, guide: &Guide, mut follow: impl FnMut(&mut Self, Step)) {
         for step in guide.steps() {
             self.grant(&step.text);
@@ -162,8 +165,8 @@ impl Reader {
         self.edit(|file| file.push_str(block));
     }
 
-    /// Creates `sizegate.yaml` from a block that has only a `cluster` section. Adds the login from the guide to TLS and SASL,
-    /// and grants the permissions that the guide lists.
+    /// Creates `sizegate.yaml` from a block that has only a `cluster` section. Adds the login from
+    /// the guide to TLS and SASL, and grants the permissions that the guide lists.
     pub fn create_file_with_login(&mut self, block: &str) {
         let guide = Guide::read("docs/secured-cluster.md");
         guide
@@ -224,7 +227,8 @@ impl Reader {
         Metrics::parse(&http::get(self.admin, "/metrics").unwrap().1)
     }
 
-    /// Adds a topic whose consumer connects directly to the broker, even if the producers connect to sizegate.
+    /// Adds a topic whose consumer connects directly to the broker, even if the producers connect
+    /// to sizegate.
     pub fn add_at_broker(&mut self, traffic: Traffic) {
         let direct = self.firewall.address.to_string();
         let producers = std::mem::replace(&mut self.applications.endpoint.bootstrap, direct);

@@ -1,4 +1,5 @@
-//! Follows the section on backup and restore, with two replicas, an S3 server and a Java consumer that has a backlog.
+//! Follows the section on backup and restore, with two replicas, an S3 server and a Java consumer
+//! that has a backlog.
 //!
 //! The test performs a safety measure only if the guide's text asks for it.
 
@@ -197,8 +198,8 @@ fn a_restore_under_running_consumers_loses_only_the_values_that_the_backup_lacks
         expected
     );
 
-    // A value that is erased after its record has reached the fallback topic must not be restored either. The last one is
-    // restored after the topic has deleted its record.
+    // A value that is erased after its record has reached the fallback topic must not be restored
+    // either. The last one is restored after the topic has deleted its record.
     let erase = format!("sizegate claim erase scans 0 {BACKED_UP} --config sizegate.yaml --apply");
     site.terminal.run(&erase, 0);
     let kafka = Kafka::shared(LATEST_KAFKA);

@@ -1,4 +1,5 @@
-//! Runs a guide's commands in one directory, and compares their results with those that the guide prints.
+//! Runs a guide's commands in one directory, and compares their results with those that the guide
+//! prints.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,8 +10,8 @@ use sizegate_test_support::guide::{Step, is_abridged};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::{HANG_TIMEOUT, eventually, http};
 
-/// The prefixes of output lines to ignore. kcat prints the name of its configuration file, and sizegate prints a "waiting for"
-/// notice if the cluster is slow to respond.
+/// The prefixes of output lines to ignore. kcat prints the name of its configuration file, and
+/// sizegate prints a "waiting for" notice if the cluster is slow to respond.
 const NOTICES: [&str; 2] = [
     "% Reading configuration from file kcat.conf",
     "sizegate: waiting for ",
@@ -39,7 +40,8 @@ impl Terminal {
         command
     }
 
-    /// Runs a script that stops at its first failing command. Asserts that it exits with `code`, and returns its output.
+    /// Runs a script that stops at its first failing command. Asserts that it exits with `code`,
+    /// and returns its output.
     #[track_caller]
     pub fn run(&self, script: &str, code: i32) -> String {
         let output = self.command(script).output().unwrap();
@@ -49,8 +51,8 @@ impl Terminal {
         text.split_inclusive('\n').filter(is_shown).collect()
     }
 
-    /// Runs the step's next `sh` block. If the guide shows the block's output, compares the real output with it. If `code` is
-    /// not 0, the step's text must mention that exit code.
+    /// Runs the step's next `sh` block. If the guide shows the block's output, compares the real
+    /// output with it. If `code` is not 0, the step's text must mention that exit code.
     #[track_caller]
     pub fn follow(&self, step: &mut Step, code: i32) -> String {
         if code != 0 {
@@ -82,7 +84,8 @@ impl Terminal {
         )
     }
 
-    /// Runs a `sizegate run` command, and waits until the admin server at `admin` reports readiness.
+    /// Runs a `sizegate run` command, and waits until the admin server at `admin` reports
+    /// readiness.
     pub fn start_sizegate(&self, command: &str, admin: SocketAddr) -> Supervised {
         let process = self.start(command);
         eventually(HANG_TIMEOUT, "sizegate is ready", || {

@@ -18,7 +18,8 @@ pub enum Harm {
     OutOfSequence,
 }
 
-/// The state of one topic: the records that its consumer has read, and those that are still expected.
+/// The state of one topic: the records that its consumer has read, and those that are still
+/// expected.
 #[derive(Default)]
 pub struct Ledger {
     read: HashSet<String>,
@@ -38,7 +39,8 @@ impl Ledger {
         if self.waiting.remove(line) {
             return;
         }
-        // Some records have no id: placeholders, and records that were produced by a guide's own commands.
+        // Some records have no id: placeholders, and records that were produced by a guide's own
+        // commands.
         let Some((backlog, rest)) = line.rsplit_once('-') else {
             return;
         };
@@ -51,8 +53,8 @@ impl Ledger {
         }
     }
 
-    /// Returns how a record's outcome differs from the expected one, or `None` if it is as expected. `fate` is the outcome that
-    /// the manual states for this client's oversized records.
+    /// Returns how a record's outcome differs from the expected one, or `None` if it is as
+    /// expected. `fate` is the outcome that the manual states for this client's oversized records.
     pub fn judge(&self, client: Client, fate: Fate, record: &Sent) -> Option<Harm> {
         let is_read = self.read.contains(&record.line);
         let is_told_of_failure = record.has_failed || !client.has_acks();

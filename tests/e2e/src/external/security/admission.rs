@@ -27,7 +27,8 @@ const PASSWORD: &str = "pw";
 const USERS: [&str; 5] = ["ann", "ben", "stranger", "limited", "everywhere"];
 const PROXY_LOGIN: &str = "sasl: {mechanism: PLAIN, username: proxy, password: pw}";
 
-/// Returns the broker. Both of its TLS listeners require a certificate, and the certificate `client` is a super user.
+/// Returns the broker. Both of its TLS listeners require a certificate, and the certificate
+/// `client` is a super user.
 fn guarded() -> &'static Kafka {
     static GUARDED: OnceLock<Kafka> = OnceLock::new();
     GUARDED.get_or_init(|| {
@@ -109,7 +110,8 @@ impl ConfigFile {
     }
 }
 
-/// Returns an address that closes every connection until the flag is set, and then leads to `broker`.
+/// Returns an address that closes every connection until the flag is set, and then leads to
+/// `broker`.
 fn late(broker: String) -> (SocketAddr, Arc<AtomicBool>) {
     let is_up = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_up);

@@ -1,5 +1,5 @@
-//! Tests how sizegate identifies a client: by its address behind a load balancer, and by its principal. Also tests logins that
-//! cannot work through a proxy.
+//! Tests how sizegate identifies a client: by its address behind a load balancer, and by its
+//! principal. Also tests logins that cannot work through a proxy.
 
 mod addresses;
 mod forms;

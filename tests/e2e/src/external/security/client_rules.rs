@@ -1,4 +1,5 @@
-//! Tests principals learned from SASL exchanges, reauthentication, and rules that apply only to some clients.
+//! Tests principals learned from SASL exchanges, reauthentication, and rules that apply only to
+//! some clients.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -10,7 +11,8 @@ use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic, batch_of_bytes,
 };
 
-/// The user name and password for OAUTHBEARER logins. The name is the subject of an unsigned token, so the password is empty.
+/// The user name and password for OAUTHBEARER logins. The name is the subject of an unsigned token,
+/// so the password is empty.
 const DORA: (&str, &str) = ("dora", "");
 
 /// The time after which the broker ends a session that has not reauthenticated (KIP-368).
@@ -98,7 +100,8 @@ fn refusals(sizegate: &Sizegate, topic: &Topic) -> Vec<Value> {
     found["refusals"].as_array().unwrap().clone()
 }
 
-/// Checks for each mechanism that refusals and the log name the user, and that the log contains no password.
+/// Checks for each mechanism that refusals and the log name the user, and that the log contains no
+/// password.
 #[test]
 fn a_refusal_names_the_user_that_the_broker_accepted() {
     for (mechanism, user) in [
@@ -192,8 +195,9 @@ fn a_login_that_the_broker_rejects_fails_and_records_no_refusal() {
 #[test]
 fn producers_reauthenticate_through_sizegate_without_losing_records() {
     let seconds = 3 * REAUTHENTICATE.as_secs();
-    // On a busy machine, a session can expire first, and the client then reconnects instead. The producer therefore continues
-    // until a connection has reauthenticated. No record may be lost in either case.
+    // On a busy machine, a session can expire first, and the client then reconnects instead. The
+    // producer therefore continues until a connection has reauthenticated. No record may be lost in
+    // either case.
     let produce = |mechanism, user| {
         let topic = guarded().topic("anew", 1, &[]);
         let output = java("IdempotentLoad", sizegate(), &topic, mechanism, user)
@@ -221,8 +225,8 @@ fn producers_reauthenticate_through_sizegate_without_losing_records() {
     });
 }
 
-/// Rules that depend on the client. Client ids that match `vip-*` are only observed. Compared with other clients, the user bob
-/// has a higher limit and Java 4 clients have a lower one.
+/// Rules that depend on the client. Client ids that match `vip-*` are only observed. Compared with
+/// other clients, the user bob has a higher limit and Java 4 clients have a lower one.
 const RULES: &str = r#"
 rules:
   - {name: vip, topics: ["*"], clients: {client_ids: ["vip-*"]}, limits: {record_bytes: 100KiB}, action: observe}
@@ -252,7 +256,8 @@ fn client_rules_match_on_the_current_client_id_software_and_principal() {
     // The client id is read from each request, so it can change within a connection.
     connection.client_id = Some("vip-7".into());
     assert_eq!(send(&mut connection, 2000).code, 0);
-    // The rule `bob` applies only if both the client id and the principal match. Here, only the client id does.
+    // The rule `bob` applies only if both the client id and the principal match. Here, only the
+    // client id does.
     connection.client_id = Some("bridge".into());
     assert_eq!(limit(send(&mut connection, 2000).text), "all");
     connection.client_id = None;

@@ -1,4 +1,5 @@
-//! Tests that a replica without `cluster.admin.sasl` does not fill a SASL broker's log with failed logins.
+//! Tests that a replica without `cluster.admin.sasl` does not fill a SASL broker's log with failed
+//! logins.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use super::without_login::{MESSAGE_TOO_LARGE, logged_in, record};
 
 /// The time for a reaction that must not wait for the end of sizegate's five-minute login pause.
 const MAX_REACTION_TIME: Duration = Duration::from_mins(1);
-/// The time in which no further login may fail. It spans two health checks and two retries of the control plane, each of which
-/// would cause a failed login if sizegate had not paused them.
+/// The time in which no further login may fail. It spans two health checks and two retries of the
+/// control plane, each of which would cause a failed login if sizegate had not paused them.
 const QUIET_PERIOD: Duration = Duration::from_secs(12);
 
 #[test]
@@ -36,8 +37,8 @@ fn a_sasl_listener_gets_a_few_requests_without_a_login_and_a_restart_pauses_no_p
         (failed_logins() >= 5).then_some(())
     });
     sleep(QUIET_PERIOD);
-    // A sixth failure is possible, because the health check and the control plane can both have a request in
-    // flight when sizegate pauses them.
+    // A sixth failure is possible, because the health check and the control plane can both have a
+    // request in flight when sizegate pauses them.
     let at_start = failed_logins();
     assert!(at_start <= 6, "{at_start}");
     assert_eq!(sizegate.get("/readyz").0, 200);

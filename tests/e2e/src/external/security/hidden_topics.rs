@@ -1,4 +1,5 @@
-//! Tests topics that sizegate's login may not describe, with a client whose Metadata requests pass through another replica.
+//! Tests topics that sizegate's login may not describe, with a client whose Metadata requests pass
+//! through another replica.
 
 use sizegate_test_support::batch::random;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER};

@@ -1,5 +1,5 @@
-//! Runs every command that reads the cluster while sizegate's user lacks one permission. Each permission that
-//! `docs/reference/access.md` lists is denied in turn.
+//! Runs every command that reads the cluster while sizegate's user lacks one permission. Each
+//! permission that `docs/reference/access.md` lists is denied in turn.
 
 mod cluster;
 
@@ -13,8 +13,8 @@ use sizegate_test_support::programs;
 
 use self::cluster::{Cluster, Output, USER};
 
-/// The commands that change nothing. Each entry has the name used in [`CASES`], the arguments, and the exit code that is expected
-/// when no permission is denied.
+/// The commands that change nothing. Each entry has the name used in [`CASES`], the arguments, and
+/// the exit code that is expected when no permission is denied.
 const COMMANDS: [(&str, &str, i32); 22] = [
     ("check", "check --cluster", 0),
     ("align", "align", 0),
@@ -59,8 +59,9 @@ const WRITING_COMMANDS: [(&str, &str); 3] = [
     ("apply-scans", "claim redrive scans --apply"),
 ];
 
-/// The permissions to deny, grouped by their row in the table of `docs/reference/access.md`. Each permission lists the commands
-/// that must report it as missing, as `name=exit code`. Every other command must print the same output as with all permissions.
+/// The permissions to deny, grouped by their row in the table of `docs/reference/access.md`. Each
+/// permission lists the commands that must report it as missing, as `name=exit code`. Every other
+/// command must print the same output as with all permissions.
 const CASES: [(&str, &[(&str, &str)]); 10] = [
     (
         "Describe and DescribeConfigs on topics",
@@ -190,7 +191,8 @@ fn every_command_names_the_permission_that_it_lacks_and_fails_only_if_it_skipped
     }
     let mut faults = Vec::new();
     let mut cases = Vec::from_iter(CASES.iter().flat_map(|(_, cases)| *cases));
-    // Run the Delete case last, because it leaves a scratch topic behind that the other cases would report.
+    // Run the Delete case last, because it leaves a scratch topic behind that the other cases would
+    // report.
     cases.sort_by_key(|(denied, _)| denied.starts_with("Delete"));
     for (denied, affected) in cases {
         let affected = affected
@@ -243,8 +245,8 @@ fn deny_describe(topic: &str) -> Acl {
 fn scheduled_commands_fail_if_the_login_sees_nothing_but_not_for_a_hidden_topic_without_values() {
     let cluster = Cluster::start();
     let list = || cluster.run_all(&["divert list"]).remove(0);
-    // To this user, a deleted topic and its side topic look the same as hidden ones. So hidden topics are not a failure as long
-    // as the command can list another topic.
+    // To this user, a deleted topic and its side topic look the same as hidden ones. So hidden
+    // topics are not a failure as long as the command can list another topic.
     for topic in ["logs", "logs.oversized"] {
         deny_describe(topic).create(&cluster.kafka);
     }
@@ -288,7 +290,8 @@ fn scheduled_commands_fail_if_the_login_sees_nothing_but_not_for_a_hidden_topic_
     }
 }
 
-/// Normalizes an output by removing the parts that differ between runs: numbers, ids, whitespace and the slow-broker notice.
+/// Normalizes an output by removing the parts that differ between runs: numbers, ids, whitespace
+/// and the slow-broker notice.
 fn stable(output: &Output) -> (i32, String) {
     static VARIABLE: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"sizegate: waiting for .*|\b[0-9a-f]{4,}\b|\d|\s").unwrap());

@@ -6,8 +6,8 @@ use sizegate_test_support::fixtures::secured::{
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{Connection, HANG_TIMEOUT, Part, Record, Sizegate, batch, eventually};
 
-/// Checks that the missing permission is reported everywhere that the README and the operations guide promise.
-/// The control plane logs in as `carol`.
+/// Checks that the missing permission is reported everywhere that the README and the operations
+/// guide promise. The control plane logs in as `carol`.
 #[test]
 fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_reported() {
     let kafka = secured_kafka();
@@ -42,11 +42,13 @@ fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_repo
         "{told}"
     );
 
-    // sizegate still enforces the rule's limit. The broker enforces the topic's limit, and sizegate adds its error message.
+    // sizegate still enforces the rule's limit. The broker enforces the topic's limit, and sizegate
+    // adds its error message.
     allow(kafka, "User:alice", &topic.name, WRITE);
     let send = |values: &[usize]| {
         let records = batch(values.iter().map(|bytes| Record::filled(*bytes))).build();
-        // Use a new connection for each request, because the broker closes one whose SASL session has expired.
+        // Use a new connection for each request, because the broker closes one whose SASL session
+        // has expired.
         let mut connection = Connection::open(sizegate.bootstrap());
         connection.sasl_plain(PLAIN_USER.0, PLAIN_USER.1);
         connection
@@ -79,7 +81,8 @@ fn without_describe_configs_rules_still_apply_and_the_missing_permission_is_repo
         1,
         "the warning is logged once"
     );
-    // Retry, because sizegate leaves the check to the broker if it cannot confirm the limit within 5 s.
+    // Retry, because sizegate leaves the check to the broker if it cannot confirm the limit within
+    // 5 s.
     let text = eventually(HANG_TIMEOUT, "the limit is confirmed", || {
         let text = send(&[1_900; 3]).text.unwrap_or_default();
         (!text.starts_with("sizegate forwarded a batch ")).then_some(text)

@@ -69,7 +69,8 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
             eventually(HANG_TIMEOUT, "a reload", || {
                 (last_reload(&proxy) > before).then_some(())
             });
-            // If the damaged token file still holds a valid token, that token has replaced the previous one.
+            // If the damaged token file still holds a valid token, that token has replaced the
+            // previous one.
             let written = std::fs::read(&token_file).unwrap();
             let written = String::from_utf8_lossy(&written)
                 .trim_start_matches('\u{feff}')
@@ -104,7 +105,8 @@ fn logs_and_admin_responses_show_no_secret_after_any_reload() {
     pieces.assert_absent(&log, "the log");
 }
 
-/// Starts a store that refuses every request and quotes the request's token in the error, as S3 does with an expired token.
+/// Starts a store that refuses every request and quotes the request's token in the error, as S3
+/// does with an expired token.
 fn echoing_store() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -124,7 +126,8 @@ fn echoing_store() -> SocketAddr {
                 "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
                 body.len()
             );
-            // Read the rest of the request, because closing the socket with unread data would reset the connection.
+            // Read the rest of the request, because closing the socket with unread data would reset
+            // the connection.
             let _ = std::io::copy(&mut stream, &mut std::io::sink());
         }
     });

@@ -9,7 +9,8 @@ use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::{Connection, Sizegate, tcp};
 
-/// The handshake's delay. It exceeds the TCP connect timeout, but is well within the 30 s that librdkafka allows for a handshake.
+/// The handshake's delay. It exceeds the TCP connect timeout, but is well within the 30 s that
+/// librdkafka allows for a handshake.
 const DELAY: Duration = Duration::from_secs(17);
 
 fn copy(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {

@@ -1,4 +1,5 @@
-//! Tests TLS on both sides of the proxy: mutual TLS with real clients, SNI routing, certificate reloads and handshake errors.
+//! Tests TLS on both sides of the proxy: mutual TLS with real clients, SNI routing, certificate
+//! reloads and handshake errors.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -124,7 +125,8 @@ fn librdkafka(bootstrap: &str) -> Program {
         .arg("c.ssl.key.location", certs().key("client").display())
 }
 
-/// Compiles an `LD_PRELOAD` library that resolves `*.kafka.test` to 127.0.0.1, and returns its path.
+/// Compiles an `LD_PRELOAD` library that resolves `*.kafka.test` to 127.0.0.1, and returns its
+/// path.
 fn resolver(dir: &Path) -> String {
     let library = dir.join("hosts.so");
     let source = sizegate_test_support::programs::repo().join("tests/clients/c/hosts.c");
@@ -138,14 +140,16 @@ fn resolver(dir: &Path) -> String {
     library.display().to_string()
 }
 
-/// Asserts that only the second of three records failed, which is the one that exceeds the topic's limit.
+/// Asserts that only the second of three records failed, which is the one that exceeds the topic's
+/// limit.
 fn assert_served(output: &Output) {
     let fates: Vec<_> = output.lines[..3].iter().map(|line| &line["ok"]).collect();
     assert_eq!(fates, [true, false, true], "{output:?}");
 }
 
-/// Waits until the control plane is connected to the topic's leader. The TLS handshake with a newly started broker takes longer
-/// than sizegate waits for a learned limit. Until it completes, an oversized batch is refused by the broker, not by sizegate.
+/// Waits until the control plane is connected to the topic's leader. The TLS handshake with a newly
+/// started broker takes longer than sizegate waits for a learned limit. Until it completes, an
+/// oversized batch is refused by the broker, not by sizegate.
 fn wait_until_limits_are_confirmed(sizegate: &Sizegate) {
     let topic = topic();
     let known = admin::metadata(&mut Connection::open(guarded().node(1)), &[&topic.name]);
@@ -186,7 +190,8 @@ fn kafka_python_is_served_over_mutual_tls_on_both_sides() {
     assert_served(&kafka_python(&both_sides().bootstrap()).run());
 }
 
-/// Resolves the host names to 127.0.0.1 only in the client's process, and leaves the system resolver unchanged.
+/// Resolves the host names to 127.0.0.1 only in the client's process, and leaves the system
+/// resolver unchanged.
 #[test]
 fn one_port_serves_all_brokers_by_sni() {
     let sizegate = behind_tls()
@@ -195,7 +200,8 @@ fn one_port_serves_all_brokers_by_sni() {
         .start();
     let port = sizegate.bootstrap().rsplit(':').next().unwrap().to_owned();
     let bootstrap = format!("kafka.test:{port}");
-    // Each broker leads one partition, so a client that is routed to the wrong broker retries until it fails.
+    // Each broker leads one partition, so a client that is routed to the wrong broker retries until
+    // it fails.
     let topic = guarded().topic("named", 2, &[("max.message.bytes", "5000")]);
     for partition in 0..2 {
         let on = |program: Program| {
@@ -220,7 +226,8 @@ fn one_port_serves_all_brokers_by_sni() {
 
     let address = sizegate.bootstrap();
     Tls::open(&address, "b1.kafka.test", Some("client")).api_versions();
-    // The log distinguishes two cases: a name with an unknown broker id, and a name that matches no pattern.
+    // The log distinguishes two cases: a name with an unknown broker id, and a name that matches no
+    // pattern.
     Tls::open(&address, "b7.kafka.test", Some("client")).fails();
     sizegate.log_line(&["broker 7 is unreachable", "the cluster has no broker 7"]);
     Tls::open(&address, "b01.kafka.test", Some("client")).fails();
@@ -247,7 +254,8 @@ fn changed_certificates_are_reloaded_and_open_connections_survive() {
     let mut before = Tls::open(&address, "localhost", None);
     before.api_versions();
 
-    // A certificate that does not match its key means an incomplete update or a mistake, so the old certificate stays in use.
+    // A certificate that does not match its key means an incomplete update or a mistake, so the old
+    // certificate stays in use.
     put("tls.crt", &certs().cert("expired"));
     sizegate.log_line(&["the changed certificates are invalid", "listener.tls"]);
     assert_eq!(
@@ -457,7 +465,8 @@ fn a_large_request_over_tls_is_streamed_to_the_broker_before_it_is_complete() {
     assert!(broker.received_with_key(ApiKey::Produce)[0].body == request[4..]);
 }
 
-/// A minimal TLS client. Unlike real clients, it exposes the server's certificate, sends any SNI name and stays connected.
+/// A minimal TLS client. Unlike real clients, it exposes the server's certificate, sends any SNI
+/// name and stays connected.
 struct Tls {
     stream: StreamOwned<ClientConnection, TcpStream>,
     address: SocketAddr,

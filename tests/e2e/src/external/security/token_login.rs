@@ -1,4 +1,5 @@
-//! Tests the control plane's OAUTHBEARER logins with a real OAuth server and a broker that validates its tokens.
+//! Tests the control plane's OAUTHBEARER logins with a real OAuth server and a broker that
+//! validates its tokens.
 
 mod commands;
 mod failures;
@@ -15,7 +16,8 @@ use sizegate_test_support::{HANG_TIMEOUT, Sizegate, eventually};
 
 use self::tap::Tap;
 
-/// Returns a builder for a proxy in front of `bootstrap`. `sasl` is the YAML value of the control plane's login.
+/// Returns a builder for a proxy in front of `bootstrap`. `sasl` is the YAML value of the control
+/// plane's login.
 fn proxy(bootstrap: &str, sasl: &str) -> Builder {
     Sizegate::builder(bootstrap).cluster(&format!("admin: {{sasl: {sasl}, refresh_interval: 1s}}"))
 }
@@ -59,8 +61,8 @@ fn one_token_serves_the_control_plane_while_a_real_client_is_refused_and_offload
         output.only("record", 0)["ok"].clone()
     };
     assert_eq!(produce(&offloaded.name), true);
-    // The broker would also refuse this record, so check that sizegate refused it. That proves that the control plane has
-    // learned the limit.
+    // The broker would also refuse this record, so check that sizegate refused it. That proves that
+    // the control plane has learned the limit.
     eventually(HANG_TIMEOUT, "a refusal by the learned limit", || {
         assert_eq!(produce(&limited.name), false);
         let refusal = format!("sizegate refused {}", limited.name);

@@ -27,7 +27,8 @@ const AUTHORIZED: &str = "root";
 /// A user that has only the ACLs that a test grants on its own topics.
 const UNAUTHORIZED: &str = "guest";
 
-/// Returns the broker that requires SASL and ACLs. Its plain listener is for the tests' own administration.
+/// Returns the broker that requires SASL and ACLs. Its plain listener is for the tests' own
+/// administration.
 fn secured() -> &'static Kafka {
     static SECURED: OnceLock<Kafka> = OnceLock::new();
     SECURED.get_or_init(|| {
@@ -49,7 +50,8 @@ fn secured() -> &'static Kafka {
     })
 }
 
-/// Starts a proxy with its own credentials, a claim check in `store`, and the additional configuration in `yaml`.
+/// Starts a proxy with its own credentials, a claim check in `store`, and the additional
+/// configuration in `yaml`.
 fn secured_proxy(store: &Store, yaml: &str) -> Sizegate {
     Sizegate::builder(&secured().sasl_bootstrap())
         .cluster(&format!(
@@ -66,7 +68,8 @@ fn logged_in(address: &str, user: &str) -> Connection {
     connection
 }
 
-/// Grants or revokes the guest's permission to write, and waits until the broker applies the change.
+/// Grants or revokes the guest's permission to write, and waits until the broker applies the
+/// change.
 fn set_write_access(topic: &Topic, is_granted: bool) {
     const WRITE: i8 = 4;
     let kafka = secured();

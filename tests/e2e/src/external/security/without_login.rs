@@ -1,4 +1,5 @@
-//! Tests that sizegate serves clients when its control plane cannot log in, or uses a different broker listener.
+//! Tests that sizegate serves clients when its control plane cannot log in, or uses a different
+//! broker listener.
 
 use std::assert_matches;
 use std::fs;
@@ -60,8 +61,8 @@ pub(crate) fn logged_in(address: &str) -> Connection {
     connection
 }
 
-/// Logs in with SASL PLAIN, using request versions that every broker in these tests supports. Returns `None` if sizegate closes
-/// the connection instead of confirming the login.
+/// Logs in with SASL PLAIN, using request versions that every broker in these tests supports.
+/// Returns `None` if sizegate closes the connection instead of confirming the login.
 pub(crate) fn log_in(connection: &mut Connection) -> Option<()> {
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
     assert_eq!(connection.ask(&handshake, 1).error_code, 0);
@@ -267,8 +268,8 @@ fn real_clients_retry_a_withheld_login_and_lose_no_record_with_acks_0() {
         python("aiokafka", underscored),
     ] {
         let (topic, leader) = topic_and_leader("burst", &[]);
-        // The client bootstraps from the replica `known`, which advertises the ports of the replica `fresh`. `fresh` does not
-        // know any broker's address yet.
+        // The client bootstraps from the replica `known`, which advertises the ports of the replica
+        // `fresh`. `fresh` does not know any broker's address yet.
         let fresh = Sizegate::builder(&sasl_address(3 - leader)).start();
         let first_port = fresh
             .node(1)
@@ -313,7 +314,8 @@ fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
     eventually(HANG_TIMEOUT, "one close is counted", || {
         (closes(&sizegate, "address_learned") == 1.0).then_some(())
     });
-    // sizegate looked the topic up over the client's connection, so the topic has its own metric label.
+    // sizegate looked the topic up over the client's connection, so the topic has its own metric
+    // label.
     assert!(
         sizegate
             .metrics()
@@ -329,7 +331,8 @@ fn a_client_that_reached_another_broker_is_served_after_one_reconnect() {
 fn nothing_is_learned_or_stored_for_a_client_that_has_not_logged_in() {
     let ((topic, leader), store) = (topic_and_leader("anonymous", &[]), Store::folder());
     let yaml = format!("{}rules:\n{}", claim_check(&store), offloading(&topic));
-    // The control plane's listener accepts anonymous connections. sizegate must not conclude that the clients' listener does too.
+    // The control plane's listener accepts anonymous connections. sizegate must not conclude that
+    // the clients' listener does too.
     let own_listener = format!("admin: {{bootstrap_servers: ['{}']}}", kafka().node(leader));
     for admin in ["", &own_listener] {
         let sizegate = Sizegate::builder(&sasl_address(leader))
@@ -457,12 +460,13 @@ fn clients_and_the_control_plane_each_keep_to_their_own_listener() {
     let sizegate = Sizegate::builder(&sasl_address(3 - leader))
         .cluster(&admin)
         .start();
-    // The login must reach the SASL listener, because the control plane's plaintext listener would reject it.
+    // The login must reach the SASL listener, because the control plane's plaintext listener would
+    // reject it.
     assert_closed_before_the_login_completes(&sizegate.node(leader));
     let mut second = logged_in(&sizegate.node(leader));
     assert_eq!(second.produce(9, -1, &record(&topic, b"x"))[0].code, 0);
-    // The control plane must confirm the limit over the leader's plaintext listener. It has no login, so the
-    // SASL listener would close the connection.
+    // The control plane must confirm the limit over the leader's plaintext listener. It has no
+    // login, so the SASL listener would close the connection.
     let refused = second.produce(9, -1, &record(&topic, &[0; 3000])).remove(0);
     assert!(refused.text.unwrap().starts_with("sizegate"));
     assert_eq!(degraded(&sizegate), Value::Null);

@@ -8,8 +8,8 @@ struct Run {
 }
 
 impl Run {
-    /// Creates a run in which each producer sends a record of 900 bytes. All producers except one also send a record of 6,500
-    /// bytes, which is refused or diverted.
+    /// Creates a run in which each producer sends a record of 900 bytes. All producers except one
+    /// also send a record of 6,500 bytes, which is refused or diverted.
     fn new() -> Self {
         let run = Self {
             dir: tempfile::tempdir().unwrap(),

@@ -15,7 +15,8 @@ use sizegate_policy::libraries::large_values::NOT_SHRINKABLE;
 use sizegate_policy::refusal::EXEMPT_MEMBER;
 
 impl Error<'_> {
-    /// Describes the cause of a refusal by sizegate, or of one by the broker that sizegate has passed on.
+    /// Describes the cause of a refusal by sizegate, or of one by the broker that sizegate has
+    /// passed on.
     pub(super) fn refusal(&self) -> Cause {
         let found = self.found;
         let ours = |setting: &str, text: &str, cure: Option<Cure>| {

@@ -72,7 +72,8 @@ async fn read(named: Option<&str>, home: Option<&str>, name: &str) -> Result<Str
     };
     match files::read_text(&path).await {
         Ok(text) => Ok(text),
-        // A service's home directory is often inaccessible, and `/dev/null` is the usual way to disable a file.
+        // A service's home directory is often inaccessible, and `/dev/null` is the usual way to
+        // disable a file.
         Err(error) if named.is_none() || error.kind() == ErrorKind::NotFound => Ok(String::new()),
         Err(_) if path == Path::new("/dev/null") => Ok(String::new()),
         Err(error) => Err(TokenError::permanent(format!(

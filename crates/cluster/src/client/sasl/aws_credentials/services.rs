@@ -1,7 +1,8 @@
-//! Requests temporary credentials from STS, a container's agent or the instance metadata service, with the providers of
-//! `object_store`.
+//! Requests temporary credentials from STS, a container's agent or the instance metadata service,
+//! with the providers of `object_store`.
 //!
-//! Invariant: the providers' own error texts are never shown, because they quote URLs and responses that hold secrets.
+//! Invariant: the providers' own error texts are never shown, because they quote URLs and responses
+//! that hold secrets.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::client::sasl::token::TokenError;
 /// The maximum length of an STS error code.
 const MAX_CODE_BYTES: usize = 64;
 
-/// Requests credentials from the service that `settings` select. The message of an error starts with `context`.
+/// Requests credentials from the service that `settings` select. The message of an error starts
+/// with `context`.
 pub(super) async fn request(
     settings: &[(AmazonS3ConfigKey, &str)],
     context: &str,
@@ -51,7 +53,8 @@ pub(super) async fn request(
     })
 }
 
-/// Sends the providers' requests with sizegate's bounded HTTP client. Every failure is a [`TokenError`].
+/// Sends the providers' requests with sizegate's bounded HTTP client. Every failure is a
+/// [`TokenError`].
 #[derive(Debug)]
 struct Transport;
 

@@ -1,4 +1,5 @@
-//! Tests of the sources of AWS credentials. The process's environment is not read, and every service is on loopback.
+//! Tests of the sources of AWS credentials. The process's environment is not read, and every
+//! service is on loopback.
 
 use super::Server;
 use crate::client::sasl::aws_credentials::{self, Environment};
@@ -10,7 +11,8 @@ const XML_CREDENTIALS: &str = "<AssumeRoleWithWebIdentityResponse><AssumeRoleWit
     <Expiration>2099-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleWithWebIdentityResult>\
     </AssumeRoleWithWebIdentityResponse>";
 
-/// Returns the credentials as `ID KEY SESSION`, or the error. Instance metadata is disabled unless `variables` enable it.
+/// Returns the credentials as `ID KEY SESSION`, or the error. Instance metadata is disabled unless
+/// `variables` enable it.
 async fn load(variables: &[(&str, &str)]) -> Result<String, String> {
     let variables = [("AWS_EC2_METADATA_DISABLED", "true")]
         .iter()

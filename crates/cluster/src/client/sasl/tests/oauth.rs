@@ -12,8 +12,8 @@ use super::Server;
 use crate::client::sasl::client_credentials::request_token;
 use crate::client::sasl::token_cache::TokenCache;
 
-/// Returns client credentials with a unique client id. Token caches outlive a test and ports are reused, so two tests with
-/// the same id could share a cached token.
+/// Returns client credentials with a unique client id. Token caches outlive a test and ports are
+/// reused, so two tests with the same id could share a cached token.
 fn client(server: &Server) -> ClientCredentials {
     ClientCredentials {
         token_endpoint: format!("{}/token?key=k3y", server.url),
@@ -148,8 +148,8 @@ async fn concurrent_logins_share_one_request() {
 
 #[tokio::test]
 async fn a_transient_failure_is_retried_before_a_login_sees_it() {
-    // If the machine stalls for longer than `QUIET_RETRY_TIME`, the cache reports the failure to the login. Repeat the
-    // scenario in that case.
+    // If the machine stalls for longer than `QUIET_RETRY_TIME`, the cache reports the failure to
+    // the login. Repeat the scenario in that case.
     until(async || {
         let server = Server::start(|_, number| match number {
             0 => (503, String::new()),
@@ -224,7 +224,8 @@ async fn a_token_file_is_read_at_each_login() {
     let cache = TokenCache::of(&TokenSource::File(file.clone()));
     let error = token(&cache).await.unwrap_err();
     assert!(error.starts_with("cannot read cluster.admin.sasl.token_file: "));
-    // A file that is being rewritten is empty for a moment, so an empty file must yield the previous token.
+    // A file that is being rewritten is empty for a moment, so an empty file must yield the
+    // previous token.
     for (content, expected) in [("\u{feff}one\r\n", "one"), ("", "one"), ("two", "two")] {
         std::fs::write(&file, content).unwrap();
         assert_eq!(token(&cache).await.unwrap(), expected);

@@ -1,5 +1,5 @@
-//! Tests TLS key updates by relaying real clients to a real broker, with TLS on both sides. The per-key limits of Java and
-//! sizegate are reduced by the same factor.
+//! Tests TLS key updates by relaying real clients to a real broker, with TLS on both sides. The
+//! per-key limits of Java and sizegate are reduced by the same factor.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,8 @@ use crate::{Acceptor, Connector, TcpListener};
 
 /// The factor by which both per-key limits are reduced. Java's limit becomes 4 MiB.
 const SCALE: u64 = 1 << 15;
-/// The number of records that each producer sends. Their total size is nearly three times Java's reduced limit.
+/// The number of records that each producer sends. Their total size is nearly three times Java's
+/// reduced limit.
 const RECORDS: usize = 12;
 const VALUE_BYTES: usize = 990_000;
 
@@ -46,7 +47,8 @@ async fn relay(
             let mut broker = connector.connect(&broker).await.unwrap();
             let result =
                 copy_bidirectional_with_sizes(&mut client, &mut broker, 1 << 18, 1 << 18).await;
-            // Record only TLS errors, which rustls reports as `InvalidData`. A reset is expected when a client exits.
+            // Record only TLS errors, which rustls reports as `InvalidData`. A reset is expected
+            // when a client exits.
             if let Err(error) = result
                 && error.kind() == io::ErrorKind::InvalidData
             {
@@ -123,8 +125,8 @@ fn java_librdkafka_and_franz_go_keep_their_connections_beyond_javas_limit() {
     }
     assert_eq!(kafka.latest_offset(&topic.name, 0), 2 * RECORDS as i64);
 
-    // Java keeps requesting a key update after every TLS record until the update arrives. Large responses have the most
-    // records in flight, so they cause the most requests.
+    // Java keeps requesting a key update after every TLS record until the update arrives. Large
+    // responses have the most records in flight, so they cause the most requests.
     let java_consumer = java("Originals").arg("p.max.partition.fetch.bytes", 32 << 20);
     for consumer in [java_consumer, librdkafka("originals.py"), franz] {
         let output = consumer.arg("records", 2 * RECORDS).run();

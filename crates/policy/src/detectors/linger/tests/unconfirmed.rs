@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Returns the unconfirmed waits of a connection whose large record is created at 1 s and arrives at 2 s, after these events.
+/// Returns the unconfirmed waits of a connection whose large record is created at 1 s and arrives
+/// at 2 s, after these events.
 fn after(events: impl FnOnce(&mut Connection)) -> Vec<u128> {
     let mut connection = Connection::new(0);
     events(&mut connection);

@@ -1,4 +1,5 @@
-//! Finds the tickets that follow the batches which a response may deliver, so that their values can be read ahead.
+//! Finds the tickets that follow the batches which a response may deliver, so that their values can
+//! be read ahead.
 
 use sizegate_protocol::count::Count as _;
 use sizegate_store::WantedValue;

@@ -13,7 +13,8 @@ use crate::produce::state::DivertError;
 const MISLEADING: &str = "No single record is too large (the largest of 9 is 77 bytes). sarama fails the whole batch. It also \
      exceeds key_bytes (5; the key has 6). This idempotent producer should use action: divert within the memory limit. ";
 
-/// Returns the messages of the generated refusals, as their opening, their sentences and their fields.
+/// Returns the messages of the generated refusals, as their opening, their sentences and their
+/// fields.
 fn refusals() -> Vec<[String; 3]> {
     let texts = seeds("REFUSAL_SEEDS", 600).filter_map(|seed| {
         let world = World::random(&mut Random(seed), Names::of_lengths(|| 6));

@@ -1,4 +1,5 @@
-//! Tests the reported sizes of compressed batches that are not decoded to their end, and `explain`'s steps for them.
+//! Tests the reported sizes of compressed batches that are not decoded to their end, and
+//! `explain`'s steps for them.
 
 use std::sync::Arc;
 
@@ -108,7 +109,8 @@ fn check_one_large_value(codec: Codec) {
                 Gate::Uncompressed | Gate::Ratio => whole_bytes,
                 Gate::Record => record.len(),
                 Gate::Value => value_bytes,
-                // Java assumes 21 bytes for the length, the attributes and the deltas, which take 7 here.
+                // Java assumes 21 bytes for the length, the attributes and the deltas, which take 7
+                // here.
                 Gate::Estimate => whole_bytes + 21 - 7,
                 gate => panic!("{gate}"),
             };
@@ -241,7 +243,8 @@ fn the_topics_limit_is_not_raised_for_large_records_in_a_batch_that_is_small_on_
         under(&json!({"record_bytes": "512KiB"})),
     ] {
         let text = &refusal(&world, &batch).text;
-        // The user may add the size that the message lacks. The message does not show that the batch holds a much larger record.
+        // The user may add the size that the message lacks. The message does not show that the
+        // batch holds a much larger record.
         for (value_bytes, expected) in [
             (None, &["rule"][..]),
             (Some(3_000_000), &["rule"]),

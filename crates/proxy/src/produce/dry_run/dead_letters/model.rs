@@ -11,7 +11,8 @@ pub(super) struct Name {
     pub main: &'static str,
     /// The main topics that the name implies.
     pub possible_mains: &'static [&'static str],
-    /// Similar names that do not suggest dead letters. The list is empty unless the topic is named like a member.
+    /// Similar names that do not suggest dead letters. The list is empty unless the topic is named
+    /// like a member.
     pub ordinary_names: &'static [&'static str],
 }
 
@@ -224,7 +225,8 @@ impl File {
         !matches!(self.action(topic, client), "observe" | "offload")
     }
 
-    /// Returns the limits of a topic's rule, with the top-level limit for each key that the rule omits.
+    /// Returns the limits of a topic's rule, with the top-level limit for each key that the rule
+    /// omits.
     pub(super) fn configured_limits(&self, topic: &str, client: Option<&str>) -> Limits {
         let mut limits = self.limits.clone();
         for (key, bytes) in self.rule(topic, client).iter().flat_map(|it| &it.limits) {
@@ -258,7 +260,8 @@ impl File {
         })
     }
 
-    /// Returns a topic's limits with the headroom for dead letters, or `None` if it gets no headroom.
+    /// Returns a topic's limits with the headroom for dead letters, or `None` if it gets no
+    /// headroom.
     pub(super) fn raised_limits(&self, name: &Name, client: Option<&str>) -> Option<Limits> {
         let rewrites = matches!(self.action(name.topic, client), "divert" | "offload");
         if name.ordinary_names.is_empty() || rewrites || self.is_declared(name.topic) {

@@ -54,8 +54,9 @@ impl BatchEvaluator<'_> {
         Break(Stop::Over(violation))
     }
 
-    /// Returns whether the client should send a batch again, because there was no memory to decode it. A producer with `acks=0`
-    /// cannot retry, so its batch is reported as one that could not be measured.
+    /// Returns whether the client should send a batch again, because there was no memory to decode
+    /// it. A producer with `acks=0` cannot retry, so its batch is reported as one that could not be
+    /// measured.
     #[inline]
     pub(super) fn must_retry(&self, topic: &TopicHandle, contents: &Contents) -> bool {
         contents.error == Some(NoMemory::Unavailable)
@@ -145,8 +146,8 @@ impl BatchEvaluator<'_> {
         self.inspect(batch, Pass::Contents, header, limits, scope)
     }
 
-    /// Inspects a batch if the decode budget allows, and schedules a background decode otherwise. Also returns
-    /// whether the result is final.
+    /// Inspects a batch if the decode budget allows, and schedules a background decode otherwise.
+    /// Also returns whether the result is final.
     pub(super) fn inspect(
         &mut self,
         batch: &Batch<'_>,
@@ -177,7 +178,8 @@ impl BatchEvaluator<'_> {
         (contents, false)
     }
 
-    /// Measures a forwarded batch that no limit decodes, if it is too large to be sampled on the connection's thread.
+    /// Measures a forwarded batch that no limit decodes, if it is too large to be sampled on the
+    /// connection's thread.
     pub(super) fn sample_in_background(&mut self, batch: &Batch<'_>, measured: &mut Measured) {
         if measured.is_unmeasured || !needs_background(self.inspector.decode, measured, batch.bytes)
         {

@@ -1,4 +1,5 @@
-//! Evaluates a family member's batch: first against the limits that it enforces, and then against those that it only reports.
+//! Evaluates a family member's batch: first against the limits that it enforces, and then against
+//! those that it only reports.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! Evaluates the message set of a Produce request before version 3.
 //!
-//! Kafka 4 closes the connection on such a request, and older brokers check each message against their own limit, so it is
-//! forwarded unless a rule forbids it. A refusal has only an error code, because these versions have no error message.
+//! Kafka 4 closes the connection on such a request, and older brokers check each message against
+//! their own limit, so it is forwarded unless a rule forbids it. A refusal has only an error code,
+//! because these versions have no error message.
 
 use std::ops::ControlFlow::Break;
 
@@ -18,7 +19,8 @@ impl BatchEvaluator<'_> {
         let Ok((largest, count)) = largest_message(bytes) else {
             return Outcome::Pass;
         };
-        // Check both the largest message and the single batch that the broker converts the set into.
+        // Check both the largest message and the single batch that the broker converts the set
+        // into.
         let stored_bytes = as_one_batch(bytes).map_or(0, |batch| batch.batch_bytes());
         let mut header =
             BatchHeader::of_message(largest.wire_bytes(), largest.crc, largest.attributes, count);
@@ -32,7 +34,8 @@ impl BatchEvaluator<'_> {
         let learned = self.learned(topic);
         let mut measured = Measured::new(topic, header, learned);
         let learned = learned.leaving_own_to_broker(true);
-        // A wrapper message does not state how many records it holds, but any other message is one record.
+        // A wrapper message does not state how many records it holds, but any other message is one
+        // record.
         let alone = (measured.facts.codec == Some(Codec::None)).then_some(BatchFacts {
             wire_bytes: largest.wire_bytes(),
             records: 1,
@@ -52,7 +55,8 @@ impl BatchEvaluator<'_> {
         };
         let flow = check();
         let mut outcome = outcome(measured, flow);
-        // A forwarded set is counted, and the broker's refusal of it is explained, with the size that the broker checks.
+        // A forwarded set is counted, and the broker's refusal of it is explained, with the size
+        // that the broker checks.
         if !outcome.is_refused()
             && let Outcome::Within(Measured { facts, .. })
             | Outcome::Over(Measured { facts, .. }, _) = &mut outcome

@@ -1,7 +1,8 @@
-//! Applies a rule's `offload.max_bytes` before anything is planned, so that it also holds for a batch that stays unopened.
+//! Applies a rule's `offload.max_bytes` before anything is planned, so that it also holds for a
+//! batch that stays unopened.
 //!
-//! The other checks stop at the first value above the threshold. The maximum is at least the threshold, so only a batch that they
-//! have stopped can exceed it.
+//! The other checks stop at the first value above the threshold. The maximum is at least the
+//! threshold, so only a batch that they have stopped can exceed it.
 
 use sizegate_policy::Violation;
 use sizegate_protocol::inspect::{ContentLimits, InspectVerdict};
@@ -12,7 +13,8 @@ use crate::produce::inspect::InspectScope;
 use crate::produce::state::Measured;
 
 impl BatchEvaluator<'_> {
-    /// Stops a batch at the maximum if one of its values exceeds it, and otherwise at its `first` violation.
+    /// Stops a batch at the maximum if one of its values exceeds it, and otherwise at its `first`
+    /// violation.
     #[cold]
     pub(super) fn check_offload_maximum(
         &mut self,
@@ -55,7 +57,8 @@ impl BatchEvaluator<'_> {
         };
         measured.add_sizes(&contents.inspection);
         measured.is_unmeasured |= contents.error.is_some();
-        // Nothing would be offloaded, so observe mode reports only what remains wrong once the values are small enough.
+        // Nothing would be offloaded, so observe mode reports only what remains wrong once the
+        // values are small enough.
         measured.also.insert(0, first);
         measured
             .also

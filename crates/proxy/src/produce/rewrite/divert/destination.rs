@@ -19,7 +19,8 @@ pub(crate) struct Destination {
     pub placeholder: Option<Arc<str>>,
 }
 
-/// Looks up a batch's side topic. The producer would wait half a minute for a missing topic to appear.
+/// Looks up a batch's side topic. The producer would wait half a minute for a missing topic to
+/// appear.
 pub(super) async fn destination(
     rewriter: &Rewriter,
     settings: &Settings,
@@ -63,8 +64,8 @@ pub(super) async fn destination(
     }
     // If no recent limits are known, the broker enforces the side topic's limit.
     let limits = settings.recent_limits(batch, &name);
-    // An observed plan needs the check that the broker would make on the write. A dry run may have another login than the proxy,
-    // so its own permissions say nothing.
+    // An observed plan needs the check that the broker would make on the write. A dry run may have
+    // another login than the proxy, so its own permissions say nothing.
     if policy.action == Action::Observe
         && shared
             .side_permissions

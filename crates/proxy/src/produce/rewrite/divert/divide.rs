@@ -14,9 +14,11 @@ use crate::memory::budget::NoMemory;
 use crate::produce::rewrite::plan::{Job, Obstacle, converted_limit_bytes};
 use crate::produce::state::{DivertError, Outcome, Part, ToRewrite};
 
-/// The maximum number of parts. Each takes a round trip, so a client would time out before more were sent.
+/// The maximum number of parts. Each takes a round trip, so a client would time out before more
+/// were sent.
 const MAX_PARTS: usize = 4096;
-/// The share of the limit that a compressed part aims at, because parts of a batch compress differently.
+/// The share of the limit that a compressed part aims at, because parts of a batch compress
+/// differently.
 const FILL: f64 = 0.8;
 
 /// The first part, and the later ones.
@@ -60,7 +62,8 @@ impl Kept<'_> {
     }
 }
 
-/// Returns the codec to which a topic with this `compression.type` converts the batch, if that is another one.
+/// Returns the codec to which a topic with this `compression.type` converts the batch, if that is
+/// another one.
 pub(super) fn converted(batch: &ToRewrite, compression: Option<CompressionType>) -> Option<Codec> {
     match compression? {
         CompressionType::Stored(codec) => {
@@ -70,7 +73,8 @@ pub(super) fn converted(batch: &ToRewrite, compression: Option<CompressionType>)
     }
 }
 
-/// Returns the codec to which the broker converts the batch, and the limit with which it compares the result.
+/// Returns the codec to which the broker converts the batch, and the limit with which it compares
+/// the result.
 pub(super) fn stored_limit(
     batch: &ToRewrite,
     own: Option<LearnedBatchLimit>,
@@ -79,7 +83,8 @@ pub(super) fn stored_limit(
     Some((codec, batch.topic.policy.learned_limit(own?)?))
 }
 
-/// Returns the other records and the placeholders, in their order and codec: as one part if that fits, and otherwise as several.
+/// Returns the other records and the placeholders, in their order and codec: as one part if that
+/// fits, and otherwise as several.
 pub(super) fn divide(
     job: &Job,
     open: &OpenBatch,
@@ -91,7 +96,8 @@ pub(super) fn divide(
     let header_bytes = BATCH_HEADER_BYTES as u64;
     let policy = &batch.topic.policy;
     let facts = &batch.measured.facts;
-    // A limit that could not be confirmed refuses nothing, but the broker probably still applies it.
+    // A limit that could not be confirmed refuses nothing, but the broker probably still applies
+    // it.
     let own = batch.learned.own.or(batch.topic.learned().own);
     let wire_bytes = policy
         .total_limit_bytes(own)
@@ -108,8 +114,9 @@ pub(super) fn divide(
         .uncompressed_bytes
         .unwrap_or(u64::MAX)
         .saturating_sub(header_bytes);
-    // The broker's compressor may be worse than sizegate's, so a part must fit however badly it compresses. A batch that cannot
-    // be divided has no such choice, so it is measured if it exceeds that bound.
+    // The broker's compressor may be worse than sizegate's, so a part must fit however badly it
+    // compresses. A batch that cannot be divided has no such choice, so it is measured if it
+    // exceeds that bound.
     let max_bytes = stored_limit(batch, own).map_or(max_bytes, |(codec, limit)| {
         let safe_bytes = safe_alone_bytes(limit.value, codec);
         let fits = || {
@@ -147,8 +154,9 @@ pub(super) fn divide(
     Err(DivertError::RestTooLarge.into())
 }
 
-/// Returns whether the other records and the placeholders are within the limit in the topic's codec, with a margin for the
-/// broker's compressor. Each run of records is compressed on its own, which errs on the large side.
+/// Returns whether the other records and the placeholders are within the limit in the topic's
+/// codec, with a margin for the broker's compressor. Each run of records is compressed on its own,
+/// which errs on the large side.
 fn fits_converted(
     open: &OpenBatch,
     oversized: &Oversized<'_>,
@@ -174,8 +182,8 @@ fn fits_converted(
     true
 }
 
-/// Fills each part with up to `records_bytes` before compression. Returns `None` if one is too large, or has several records
-/// and more than `wire_bytes`.
+/// Fills each part with up to `records_bytes` before compression. Returns `None` if one is too
+/// large, or has several records and more than `wire_bytes`.
 fn pack(
     job: &Job,
     open: &OpenBatch,

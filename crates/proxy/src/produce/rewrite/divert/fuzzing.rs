@@ -1,4 +1,5 @@
-//! Gives the fuzz targets the evaluator and the planner for diverting, without a cluster. This is not a stable interface.
+//! Gives the fuzz targets the evaluator and the planner for diverting, without a cluster. This is
+//! not a stable interface.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ pub struct Diversion {
     pub removed: Vec<u32>,
 }
 
-/// Plans for a batch of `topic`, whose side topic accepts any size. Returns `None` if the proxy would not try to divert it.
+/// Plans for a batch of `topic`, whose side topic accepts any size. Returns `None` if the proxy
+/// would not try to divert it.
 ///
 /// # Errors
 /// The obstacle, in its debug format.

@@ -1,4 +1,5 @@
-//! Plans the placeholder that takes a diverted record's position, so that its batch keeps its offsets and sequence numbers.
+//! Plans the placeholder that takes a diverted record's position, so that its batch keeps its
+//! offsets and sequence numbers.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ pub(super) struct Placeholder<'a> {
 }
 
 impl<'a> Placeholder<'a> {
-    /// Returns the placeholder that keeps as much of a record as the limits allow. The headers are dropped before the key.
+    /// Returns the placeholder that keeps as much of a record as the limits allow. The headers are
+    /// dropped before the key.
     fn fitting(
         job: &Job,
         open: &OpenBatch,
@@ -76,13 +78,15 @@ impl<'a> Placeholder<'a> {
     }
 }
 
-/// Returns whether a value starts like the wire format of a schema registry: with a version byte below 8, which neither text nor
-/// plain Protobuf does. Truncated log files produce lines that start with a run of zeros.
+/// Returns whether a value starts like the wire format of a schema registry: with a version byte
+/// below 8, which neither text nor plain Protobuf does. Truncated log files produce lines that
+/// start with a run of zeros.
 fn is_framed(value: &[u8]) -> bool {
     value.first().is_some_and(|byte| *byte < 8) && !value.starts_with(&[0; 9])
 }
 
-/// Returns the placeholders for a batch's oversized records, or none if the records are removed instead.
+/// Returns the placeholders for a batch's oversized records, or none if the records are removed
+/// instead.
 ///
 /// A framed value gets no placeholder, because that would stop every consumer in its deserializer.
 pub(super) fn for_records<'a>(
@@ -117,9 +121,11 @@ fn without_placeholders<T: Default>(
     }
 }
 
-/// Returns the text of a batch's placeholders, or `None` if its oversized records are removed instead.
+/// Returns the text of a batch's placeholders, or `None` if its oversized records are removed
+/// instead.
 ///
-/// A topic that may be compacted gets no placeholder, because that would replace the value of its key.
+/// A topic that may be compacted gets no placeholder, because that would replace the value of its
+/// key.
 pub(super) fn text(
     settings: &Settings,
     batch: &ToRewrite,

@@ -22,7 +22,8 @@ use crate::refusal_topic::format_key;
 /// The size up to which several copies share a batch.
 const MAX_SHARED_BYTES: u64 = 256 * 1024;
 
-/// Returns a batch's parts, and the batches for its side topic. The side topic matters only if a record is oversized.
+/// Returns a batch's parts, and the batches for its side topic. The side topic matters only if a
+/// record is oversized.
 pub(crate) fn split(
     job: &Job,
     destination: &Result<Destination, DivertError>,
@@ -113,7 +114,8 @@ pub(crate) fn split(
     Ok((rewrite, copies.map_or_default(|copies| copies.finished)))
 }
 
-/// Returns the violation of a record that fits into no part. `limits` are those on its size as it is sent and as it is stored.
+/// Returns the violation of a record that fits into no part. `limits` are those on its size as it
+/// is sent and as it is stored.
 fn judge_record(
     batch: &ToRewrite,
     record: OpenRecord<'_>,

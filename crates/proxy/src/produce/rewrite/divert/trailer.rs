@@ -1,7 +1,8 @@
-//! Appends the trailer to a diverted copy: the headers that say where it comes from and why it was diverted.
+//! Appends the trailer to a diverted copy: the headers that say where it comes from and why it was
+//! diverted.
 //!
-//! Invariant: a copy ends with a complete trailer, so a reader can tell it from the client's headers, even if those have
-//! the same names.
+//! Invariant: a copy ends with a complete trailer, so a reader can tell it from the client's
+//! headers, even if those have the same names.
 
 use std::ops::Range;
 
@@ -75,7 +76,8 @@ pub(super) fn push_copy(
     violation: &Violation,
 ) -> Result<(), RewriteError> {
     let OpenRecord { open, index, parts } = record;
-    // An unknown id is written as an empty value, so that a header of the client cannot take its place.
+    // An unknown id is written as an empty value, so that a header of the client cannot take its
+    // place.
     let topic_id = batch.topic.known.as_ref().map(|topic| topic.id);
     let topic_id = topic_id.filter(|id| !id.is_nil());
     let values: [&str; count(LATEST)] = [
@@ -119,8 +121,8 @@ fn sequence(header: &BatchHeader, index: u32) -> Option<String> {
     (id >= 0).then(|| format!("{id}/{epoch}/{number}"))
 }
 
-/// Returns the positions of the complete trailers, and their number of headers. They can be anywhere, because a tool that
-/// copies records back may append headers of its own.
+/// Returns the positions of the complete trailers, and their number of headers. They can be
+/// anywhere, because a tool that copies records back may append headers of its own.
 fn find_trailers(mut headers: Headers<'_>) -> (Vec<Range<usize>>, usize) {
     let mut found = Vec::new();
     let mut count = 0usize;

@@ -20,7 +20,8 @@ use crate::produce::state::ToRewrite;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
     Store(StoreKind),
-    /// The store whose objects expire by age, but only if the broker would refuse the client's original batch.
+    /// The store whose objects expire by age, but only if the broker would refuse the client's
+    /// original batch.
     LastResort,
 }
 
@@ -33,7 +34,8 @@ impl Target {
     }
 }
 
-/// Returns the destination of a batch's values, which depends on how long its topic and the family's members keep records.
+/// Returns the destination of a batch's values, which depends on how long its topic and the
+/// family's members keep records.
 pub(super) async fn target(
     rewriter: &Rewriter,
     turn: &Turn,
@@ -91,7 +93,8 @@ async fn has_room(
     Ok(!matches!(inspecting.await?, InspectVerdict::Over(_)))
 }
 
-/// Returns whether the broker accepts the client's original batch: as received, after decompression, and in the topic's codec.
+/// Returns whether the broker accepts the client's original batch: as received, after
+/// decompression, and in the topic's codec.
 pub(super) fn is_stored_unchanged(job: &Job, open: &OpenBatch, largest_record_bytes: u64) -> bool {
     let batch = &job.batch;
     let facts = &job.batch.measured.facts;

@@ -20,7 +20,8 @@ pub(crate) struct Upload {
     pub(super) permit: Arc<OwnedSemaphorePermit>,
 }
 
-/// Uploads the values concurrently, and returns the batch with their tickets. The uploads are cancelled at the deadline.
+/// Uploads the values concurrently, and returns the batch with their tickets. The uploads are
+/// cancelled at the deadline.
 pub(crate) async fn upload(
     rewriter: &Rewriter,
     cpu: &CpuShare,
@@ -37,7 +38,8 @@ pub(crate) async fn upload(
         .ok_or(Obstacle::NothingToOffload)?;
     let header = selection.open.header().write();
     let uploads = selection.values.claims.iter().map(|claim| {
-        // A client resends a batch with the same header, which includes its timestamps, sequence and CRC.
+        // A client resends a batch with the same header, which includes its timestamps, sequence
+        // and CRC.
         let record = [
             &header[..],
             &batch.partition.to_be_bytes(),
@@ -80,7 +82,8 @@ pub(crate) async fn upload(
         .into_iter()
         .map(|value| (value.ticket, value.new_object))
         .unzip();
-    // Real tickets can compress slightly worse than their placeholders, so the part is judged again.
+    // Real tickets can compress slightly worse than their placeholders, so the part is judged
+    // again.
     let job = rewriter.job(batch);
     let cpu = cpu.with(cpu.workspace.without_waiting());
     let rewriting = cpu.run(Role::Producer, job.records.len() as u64, move |scratch| {

@@ -1,7 +1,8 @@
 //! Reads with Fetch, as Java's `FetchSessionHandler` and `CompletedFetch` do.
 //!
-//! The consumer discards the records before its position, and continues after the last complete batch, even if that batch
-//! lacks records. A partition that has delivered records moves to the end of the next full request.
+//! The consumer discards the records before its position, and continues after the last complete
+//! batch, even if that batch lacks records. A partition that has delivered records moves to the end
+//! of the next full request.
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, TopicName};

@@ -1,7 +1,8 @@
 //! Reads with ShareFetch, as Java's `ShareSessionHandler` and `ShareCompletedFetch` do.
 //!
-//! The consumer ignores the records that it has not acquired. It accepts all others after its absence, and acknowledges an
-//! acquired offset without a record as a gap. The acknowledgements that are due when a session ends are lost.
+//! The consumer ignores the records that it has not acquired. It accepts all others after its
+//! absence, and acknowledges an acquired offset without a record as a gap. The acknowledgements
+//! that are due when a session ends are lost.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +60,8 @@ impl ShareFetcher {
         }
     }
 
-    /// Builds the next request. The first one of a session lists all partitions, and later ones only those with acknowledgements.
+    /// Builds the next request. The first one of a session lists all partitions, and later ones
+    /// only those with acknowledgements.
     fn request(&mut self, consumer: &Consumer<'_>) -> ShareFetchRequest {
         let mut request = ShareFetchRequest::default()
             .with_group_id(Some(GroupId(text(&self.group.to_string()))))

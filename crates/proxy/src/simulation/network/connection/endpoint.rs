@@ -29,7 +29,8 @@ impl Exchange {
         self.connection.proxy_end(offered_at).unwrap_or(NEVER)
     }
 
-    /// Returns the time at which the socket had accepted all earlier requests, or 0 if there are none.
+    /// Returns the time at which the socket had accepted all earlier requests, or 0 if there are
+    /// none.
     pub(in crate::simulation) fn unblocked_at(&self) -> Time {
         let accepted_at = |end: &End| time_of(&end.writes, self.request_start);
         let has_earlier = self.request_start > 0;
@@ -57,7 +58,8 @@ impl Endpoint {
         &self.connection
     }
 
-    /// Returns the exchange of a request of `frame_bytes` that has just been read, and whose response is written next.
+    /// Returns the exchange of a request of `frame_bytes` that has just been read, and whose
+    /// response is written next.
     pub(in crate::simulation) fn exchange(&self, frame_bytes: usize) -> Exchange {
         self.with(|end| Exchange {
             connection: self.connection.clone(),
@@ -110,7 +112,8 @@ impl Endpoint {
         })
     }
 
-    /// Receives up to `max_bytes` and appends them to `input`. Returns an error at the end of the stream.
+    /// Receives up to `max_bytes` and appends them to `input`. Returns an error at the end of the
+    /// stream.
     pub(in crate::simulation) async fn receive(
         &self,
         input: &mut BytesMut,
@@ -126,7 +129,8 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Reads one Kafka frame, and returns it without its length prefix. Returns an error if the frame exceeds `max_bytes`.
+    /// Reads one Kafka frame, and returns it without its length prefix. Returns an error if the
+    /// frame exceeds `max_bytes`.
     pub(in crate::simulation) async fn receive_frame(&self, max_bytes: usize) -> io::Result<Bytes> {
         let length = self.receive_exactly(4).await?;
         let length = u32::from_be_bytes(length[..].try_into().unwrap()) as usize;

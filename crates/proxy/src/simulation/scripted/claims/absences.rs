@@ -27,8 +27,8 @@ fn faulty(kind: StoreFaultKind, calm_at: Time) -> ClaimPlan {
     }
 }
 
-/// Returns the times for which the records that need no read have waited in the proxy, rounded down to 10 ms. Only the
-/// requests that began before `until` count.
+/// Returns the times for which the records that need no read have waited in the proxy, rounded down
+/// to 10 ms. Only the requests that began before `until` count.
 fn waits_ms(history: &History, until: Time) -> BTreeSet<u64> {
     let has_inline_record = |poll: &Poll| {
         poll.receipts
@@ -73,7 +73,8 @@ fn a_slow_share_consumer_with_a_backlog_receives_an_offloaded_record_before_the_
 
 #[test]
 fn plain_records_wait_for_a_tenth_of_the_absence_from_one_second_on_and_at_most_four_seconds() {
-    // A separate acknowledgement arrives just before the next request, and does not end the absence.
+    // A separate acknowledgement arrives just before the next request, and does not end the
+    // absence.
     let share = |acknowledges_separately| Protocol::ShareFetch {
         group: 0,
         max_records: 16,

@@ -57,7 +57,8 @@ fn a_cached_value_is_not_served_forty_seconds_after_its_erasure() {
 
 #[test]
 fn a_slow_consumer_passes_a_damaged_value_long_before_its_backlog_ends() {
-    // Finding an erasure takes three requests and a loss six, but a response waits for only a tenth of the absence.
+    // Finding an erasure takes three requests and a loss six, but a response waits for only a tenth
+    // of the absence.
     for (kind, latency_ms, absence_ms) in [
         (DamageKind::Erase, 100, 5000),
         (DamageKind::Erase, 300, 5000),

@@ -21,7 +21,8 @@ use crate::simulation::time::Time;
 const MONTH: TopicSettings = TopicSettings::of(Retention::Days(30));
 const COMPACTED: TopicSettings = TopicSettings::of(Retention::Compacted);
 
-/// Returns a scenario in which [`LOGS`] diverts records above 32 KiB, and the other topics offload them.
+/// Returns a scenario in which [`LOGS`] diverts records above 32 KiB, and the other topics offload
+/// them.
 fn scenario(client: ClientPlan, special: &[(Topic, TopicSettings)]) -> Scenario {
     let rule = |(topic, action)| Rule {
         topic,

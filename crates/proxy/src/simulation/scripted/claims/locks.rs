@@ -1,4 +1,5 @@
-//! Tests that waits for the store and for memory cost a share consumer none of its small records, and repeat none.
+//! Tests that waits for the store and for memory cost a share consumer none of its small records,
+//! and repeat none.
 
 use sizegate_protocol::vocabulary::Codec;
 
@@ -42,7 +43,8 @@ fn a_wait_for_a_value_leaves_a_slow_consumer_enough_of_its_lock() {
 
 #[test]
 fn a_slow_consumer_receives_withheld_values_with_their_next_delivery() {
-    // The values leave the cache 30 s after their read, and the next delivery follows two absences after the first.
+    // The values leave the cache 30 s after their read, and the next delivery follows two absences
+    // after the first.
     for absence_ms in [20_000, 28_000, 29_800] {
         let claims = ClaimPlan {
             lock_ms: 30_000,
@@ -57,8 +59,9 @@ fn a_slow_consumer_receives_withheld_values_with_their_next_delivery() {
     }
 }
 
-/// Returns a scenario in which slow reads for other consumers keep the memory for values full. A share consumer leaves after
-/// each response. Its offloaded partition has one compressed batch with `count` small records and a ticket.
+/// Returns a scenario in which slow reads for other consumers keep the memory for values full. A
+/// share consumer leaves after each response. Its offloaded partition has one compressed batch with
+/// `count` small records and a ticket.
 fn with_full_pool(count: usize, latency_ms: u64) -> Scenario {
     let leaving = ConsumerPlan {
         partitions: vec![(SCANS, 0), (LOGS, 0)],
@@ -77,7 +80,8 @@ fn with_full_pool(count: usize, latency_ms: u64) -> Scenario {
         ..slow_store(latency_ms)
     };
     let mut scenario = with_backlog(claims, 0, leaving);
-    // The consumer leaves once it has received a record, so the plain topic gets a new one for each start.
+    // The consumer leaves once it has received a record, so the plain topic gets a new one for each
+    // start.
     scenario.clients[0].requests.truncate(12);
     for (request, at) in scenario.clients[0]
         .requests
@@ -111,7 +115,8 @@ fn with_full_pool(count: usize, latency_ms: u64) -> Scenario {
 
 #[test]
 fn small_records_next_to_a_ticket_are_delivered_while_the_memory_for_values_is_full() {
-    // The second batch exceeds the reserve, so its response waits for the running reads, but not for the queued ones.
+    // The second batch exceeds the reserve, so its response waits for the running reads, but not
+    // for the queued ones.
     for (count, latency_ms) in [(100, 7900), (1100, 4000)] {
         let history = passes(&with_full_pool(count, latency_ms));
         assert!(offloaded_receipts(&history, 2).len() >= count, "{count}");

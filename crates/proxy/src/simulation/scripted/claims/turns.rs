@@ -1,4 +1,5 @@
-//! Tests that the offloaded partitions of a consumer take turns if a response has room for only one of their values.
+//! Tests that the offloaded partitions of a consumer take turns if a response has room for only one
+//! of their values.
 
 use super::{consumer, offloaded_receipts, producer, with_backlog};
 use crate::simulation::scenario::claims::{ClaimPlan, ConsumerPlan, Protocol, SCANS};

@@ -1,4 +1,5 @@
-//! Tests the advice for Debezium's schema history, which uses a separate producer with its own settings.
+//! Tests the advice for Debezium's schema history, which uses a separate producer with its own
+//! settings.
 
 use serde_json::Value;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic};
@@ -58,7 +59,8 @@ fn the_settings_that_explain_names_let_a_large_schema_change_through() {
     );
     assert_eq!(kafka.latest_offset(&topic.name, 0), 1);
 
-    // A history topic can have any name, so `explain` also mentions these settings for other topics.
+    // A history topic can have any name, so `explain` also mentions these settings for other
+    // topics.
     let other = kafka.topic("ddl", 1, &[]);
     let text = explain(&config, &other.name, &question)["remedy"][0]["text"].to_string();
     assert!(keys.iter().all(|key| text.contains(key)), "{text}");

@@ -1,5 +1,5 @@
-//! Tests the advice for MirrorMaker 2. It writes uncompressed batches, so a record that fits its source topic can be
-//! too large for the target topic.
+//! Tests the advice for MirrorMaker 2. It writes uncompressed batches, so a record that fits its
+//! source topic can be too large for the target topic.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
@@ -74,7 +74,8 @@ fn mirror_maker_copies_the_record_after_either_advice() {
     };
     assert!(answer["safest"].is_null(), "{answer:#}");
 
-    // Different cluster aliases create a second target topic, so the two remedies are tested independently.
+    // Different cluster aliases create a second target topic, so the two remedies are tested
+    // independently.
     let mut words = change["text"].as_str().unwrap().split(' ');
     let compress = words
         .find(|word| word.starts_with("TARGET.producer."))

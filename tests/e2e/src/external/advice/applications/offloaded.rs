@@ -1,4 +1,5 @@
-//! Tests that `explain` and `check --cluster` account for offloading, and describe the original record instead of its ticket.
+//! Tests that `explain` and `check --cluster` account for offloading, and describe the original
+//! record instead of its ticket.
 
 use serde_json::Value;
 use sizegate_test_support::stores::Store;
@@ -104,7 +105,8 @@ fn explain_distinguishes_the_original_record_from_its_ticket() {
     kafka.create_topic(&format!("{}-dlt", topic.name), 1, 1, &[]);
     let claims = claims(&store, &topic, "");
     let config = config(kafka, &format!("families: {{headroom: 4KiB}}\n{claims}"));
-    // The dead-letter topic also offloads, so only its producer's limit must allow the original size.
+    // The dead-letter topic also offloads, so only its producer's limit must allow the original
+    // size.
     let side = &explain_value(&config, &topic, "2000000")["remedy"][4];
     assert_eq!(side["state"], "look", "{side}");
     assert!(

@@ -1,5 +1,5 @@
-//! Tests the advice for clients that never split a refused batch. With these clients, one oversized record also fails
-//! the small records in the same batch.
+//! Tests the advice for clients that never split a refused batch. With these clients, one oversized
+//! record also fails the small records in the same batch.
 
 use std::process::Command;
 
@@ -19,7 +19,8 @@ fn rule(topic: &Topic, more: &str) -> String {
     )
 }
 
-/// Waits for a refusal, and returns the producer setting and the value that the refusal message advises.
+/// Waits for a refusal, and returns the producer setting and the value that the refusal message
+/// advises.
 fn advised(proxy: &Sizegate) -> (String, String) {
     let text = eventually(HANG_TIMEOUT, "a refusal", || {
         let refusals = proxy.json("/api/v1/refusals?limit=1");
@@ -31,7 +32,8 @@ fn advised(proxy: &Sizegate) -> (String, String) {
     (setting.to_owned(), value.to_owned())
 }
 
-/// Starts rsyslog, which forwards three lines from a file: a short one, one of 40,000 bytes, and another short one.
+/// Starts rsyslog, which forwards three lines from a file: a short one, one of 40,000 bytes, and
+/// another short one.
 fn rsyslog(proxy: &Sizegate, topic: &Topic, settings: &[String]) -> Supervised {
     let lines = [
         "first line".to_owned(),
@@ -51,8 +53,9 @@ pub fn rsyslog_with_lines(
     let dir = new_dir("rsyslog");
     let folder = dir.display();
     std::fs::write(dir.join("input.log"), lines.join("\n") + "\n").unwrap();
-    // `batch.num.messages` makes librdkafka send the batch as soon as it has every line, so the batch's contents do not
-    // depend on timing. Only if `settings` make the batches smaller does the last one wait for the linger.
+    // `batch.num.messages` makes librdkafka send the batch as soon as it has every line, so the
+    // batch's contents do not depend on timing. Only if `settings` make the batches smaller does
+    // the last one wait for the linger.
     let linger_ms = if settings.is_empty() { 60_000 } else { 3_000 };
     let mut settings = settings.to_vec();
     settings.extend([
@@ -135,7 +138,8 @@ fn rsyslog_delivers_every_line_when_the_rule_offloads() {
 #[test]
 fn refusals_name_the_right_setting_for_other_clients_that_never_split_a_batch() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    // Each entry names the client setting that the program's `max` argument controls. The refusal must advise that setting.
+    // Each entry names the client setting that the program's `max` argument controls. The refusal
+    // must advise that setting.
     let clients: [(&str, Start); 3] = [
         ("ProducerBatchMaxBytes", || Program::go("franz")),
         ("Producer.MaxMessageBytes", || Program::go("sarama")),

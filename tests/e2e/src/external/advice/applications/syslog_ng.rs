@@ -1,5 +1,5 @@
-//! Tests the advice for syslog-ng. If sizegate refuses a batch, syslog-ng drops it. If librdkafka rejects a line before
-//! sending it, syslog-ng retries that line forever.
+//! Tests the advice for syslog-ng. If sizegate refuses a batch, syslog-ng drops it. If librdkafka
+//! rejects a line before sending it, syslog-ng retries that line forever.
 
 use std::process::Command;
 
@@ -20,7 +20,8 @@ fn rule(topic: &Topic, action: &str) -> String {
     )
 }
 
-/// Starts syslog-ng, which forwards many short lines and one line of 300 kB. `setting` is passed to librdkafka.
+/// Starts syslog-ng, which forwards many short lines and one line of 300 kB. `setting` is passed to
+/// librdkafka.
 fn syslog_ng(proxy: &Sizegate, topic: &Topic, setting: Option<(&str, &str)>) -> Supervised {
     let dir = new_dir("syslog-ng");
     let short = |count: i64| String::from_iter((0..count).map(|number| format!("line {number}\n")));
@@ -57,7 +58,8 @@ fn syslog_ng(proxy: &Sizegate, topic: &Topic, setting: Option<(&str, &str)>) -> 
     Supervised::spawn(&command, &dir)
 }
 
-/// Runs syslog-ng against a rule with `action: reject`, and returns the advice in the refusal message.
+/// Runs syslog-ng against a rule with `action: reject`, and returns the advice in the refusal
+/// message.
 fn advice(kafka: &Kafka, topic: &Topic) -> String {
     let proxy = Sizegate::start(kafka, &rule(topic, "reject"));
     let process = syslog_ng(&proxy, topic, None);

@@ -1,12 +1,13 @@
-//! Tests that `check` reports a single finding when many topics have the same problem, and that the printed fix
-//! corrects all of them.
+//! Tests that `check` reports a single finding when many topics have the same problem, and that the
+//! printed fix corrects all of them.
 
 use sizegate_test_support::command::kafka_tool;
 use sizegate_test_support::{Kafka, LATEST_KAFKA, unique};
 
 use super::{check, findings, of};
 
-/// The number of families. This is the smallest number for which the fix is a loop instead of one command per topic.
+/// The number of families. This is the smallest number for which the fix is a loop instead of one
+/// command per topic.
 const FAMILIES: usize = 6;
 
 #[test]
@@ -29,7 +30,8 @@ fn many_small_dead_letter_topics_are_one_finding_whose_printed_loop_raises_them(
     let (_, fix) = finding.split_once("\n  fix ").unwrap();
     kafka_tool(fix.split_once("\n  also ").unwrap().0);
 
-    // After the fix, only the dead-letter producer's limit is too small. `check` also reports that as a single finding.
+    // After the fix, only the dead-letter producer's limit is too small. `check` also reports that
+    // as a single finding.
     let found = findings(&check(kafka, &config, &["--output=json"]));
     assert!(
         found

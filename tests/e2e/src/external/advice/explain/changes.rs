@@ -1,6 +1,7 @@
-//! Tests the list of changes that `explain` advises. The proxy must allow the changes when they are applied one at a
-//! time, in order. Afterwards, a real client must be able to deliver the record and its dead letter, and an aligned
-//! family must still be aligned. The proxy crate's `predictions` test covers many more cases without real clients.
+//! Tests the list of changes that `explain` advises. The proxy must allow the changes when they are
+//! applied one at a time, in order. Afterwards, a real client must be able to deliver the record
+//! and its dead letter, and an aligned family must still be aligned. The proxy crate's
+//! `predictions` test covers many more cases without real clients.
 
 use serde_json::{Value, json};
 use sizegate_test_support::random::Random;
@@ -8,8 +9,8 @@ use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic, admin
 
 const CASES: usize = 10;
 
-/// The clients under test. Each entry has the client's name, its default size limit, and the text that precedes the new
-/// limit in the advice from `explain`.
+/// The clients under test. Each entry has the client's name, its default size limit, and the text
+/// that precedes the new limit in the advice from `explain`.
 const CLIENTS: [(&str, u64, &str); 5] = [
     ("java", 1_048_576, "max.request.size="),
     ("librdkafka", 1_000_000, "message.max.bytes="),
@@ -83,8 +84,9 @@ fn case(kafka: &Kafka, random: &mut Random, index: usize) -> Case {
     }
 }
 
-/// Returns a case with an aligned family and a rule that restricts `max.message.bytes` on both topics. Order matters in
-/// this case: the proxy would refuse the advised changes in most other orders.
+/// Returns a case with an aligned family and a rule that restricts `max.message.bytes` on both
+/// topics. Order matters in this case: the proxy would refuse the advised changes in most other
+/// orders.
 fn aligned_family(kafka: &Kafka, limits: &Value, writer_bytes: u64) -> Case {
     let main = kafka.topic("advised", 1, &[]);
     let member = kafka
@@ -131,8 +133,8 @@ fn entry<'a>(list: &'a mut Value, key: &str, name: &Value) -> &'a mut Value {
         .unwrap()
 }
 
-/// Applies the changes one at a time. The proxy must start with each intermediate configuration, and must allow each
-/// change to a topic's config.
+/// Applies the changes one at a time. The proxy must start with each intermediate configuration,
+/// and must allow each change to a topic's config.
 fn apply(kafka: &Kafka, case: &mut Case, changes: &[Value]) {
     for change in changes {
         let sizegate = start(kafka, case);
@@ -288,7 +290,8 @@ fn a_record_is_delivered_after_exactly_the_advised_changes() {
     cases[CASES..]
         .iter()
         .for_each(|case| assert_aligned(kafka, case));
-    // In the last case a rule explicitly allows the record, so `check` flags none of the new limits.
+    // In the last case a rule explicitly allows the record, so `check` flags none of the new
+    // limits.
     let ruled = cases.last().unwrap();
     let found = run(kafka, ruled, &["check", "--cluster", "--output=json"]).json();
     for finding in found["findings"].as_array().unwrap() {

@@ -1,4 +1,5 @@
-//! Tests `explain --error` and `explain --proxy`. Also tests that `explain` says which information it lacks.
+//! Tests `explain --error` and `explain --proxy`. Also tests that `explain` says which information
+//! it lacks.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

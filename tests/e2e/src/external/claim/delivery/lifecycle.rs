@@ -1,16 +1,19 @@
-//! A seeded, model-based test of the claim check's life cycle, with two replicas, a real broker and a real S3 server.
+//! A seeded, model-based test of the claim check's life cycle, with two replicas, a real broker and
+//! a real S3 server.
 //!
-//! The test uses three topics. Two offload to the S3 server with `lifetime: age`. The third is compacted, and offloads to a
-//! folder with `lifetime: reference`. After each random operation, the test reads every topic from its start and checks three
-//! invariants:
+//! The test uses three topics. Two offload to the S3 server with `lifetime: age`. The third is
+//! compacted, and offloads to a folder with `lifetime: reference`. After each random operation, the
+//! test reads every topic from its start and checks three invariants:
 //!
-//! 1. Every acknowledged record is delivered intact, was removed by the log cleaner, or is in the fallback topic. It may be in
-//!    the fallback topic only if the test deleted or erased its object, and its error must say which.
-//! 2. A consumer receives a ticket only if the record has the header `x-claim-error`, or if the replica has `redeem: false`.
+//! 1. Every acknowledged record is delivered intact, was removed by the log cleaner, or is in the
+//!    fallback topic. It may be in the fallback topic only if the test deleted or erased its
+//!    object, and its error must say which.
+//! 2. A consumer receives a ticket only if the record has the header `x-claim-error`, or if the
+//!    replica has `redeem: false`.
 //! 3. An erased value is never delivered again.
 //!
-//! `SIZEGATE_MODEL_SEED` and `SIZEGATE_MODEL_ROUNDS` set the seed and the number of rounds. A round runs every operation at
-//! least once.
+//! `SIZEGATE_MODEL_SEED` and `SIZEGATE_MODEL_ROUNDS` set the seed and the number of rounds. A round
+//! runs every operation at least once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -32,7 +35,8 @@ use crate::external::claim::redeem::{Folder, sha256};
 const TABLE: usize = 2;
 /// The keys of the compacted topic's records.
 const ROWS: [&str; 3] = ["x", "y", "z"];
-/// The name of the header that identifies a record. The key cannot identify it, because keys repeat.
+/// The name of the header that identifies a record. The key cannot identify it, because keys
+/// repeat.
 const ID: &str = "id";
 
 #[derive(Debug, Clone, Copy)]
@@ -102,7 +106,8 @@ const RULES: [Rule; 7] = [
 struct Settings {
     rule: Rule,
     layout: &'static str,
-    /// The index of the replica's newest key, which it uses for signing. The replica also has all earlier keys.
+    /// The index of the replica's newest key, which it uses for signing. The replica also has all
+    /// earlier keys.
     newest_key: usize,
 }
 
@@ -232,8 +237,8 @@ impl Model {
         )
     }
 
-    /// Returns the YAML for the current and earlier addresses of both stores. `store` is the bucket's YAML from before any
-    /// move.
+    /// Returns the YAML for the current and earlier addresses of both stores. `store` is the
+    /// bucket's YAML from before any move.
     fn stores(&self, store: &str) -> String {
         let by_age = |moves| format!("s3://{}/{}", self.bucket.name, folder(moves));
         let by_reference =
@@ -374,7 +379,8 @@ impl Model {
         self.send(replica, topic, &records, codec);
     }
 
-    /// Offloads one value, whatever the replica's rule is, and returns the offset and id of its record.
+    /// Offloads one value, whatever the replica's rule is, and returns the offset and id of its
+    /// record.
     fn offload(&mut self, replica: usize, topic: usize) -> (i64, String) {
         let key = self.random.choose(&ROWS);
         self.offload_keys(replica, topic, &[key]).remove(0)
@@ -393,8 +399,8 @@ impl Model {
         sent
     }
 
-    /// Offloads a new record and deletes its object. Never uses the compacted topic, because a lost value would block that
-    /// topic.
+    /// Offloads a new record and deletes its object. Never uses the compacted topic, because a lost
+    /// value would block that topic.
     fn lose_object(&mut self, replica: usize) {
         let topic = self.random.index(2);
         let (_, id) = self.offload(replica, topic);
@@ -408,8 +414,8 @@ impl Model {
         self.deleted.push((key.to_owned(), value));
     }
 
-    /// Produces a batch whose middle ticket is superseded by a later record with the same key. Waits until the log cleaner has
-    /// removed that ticket.
+    /// Produces a batch whose middle ticket is superseded by a later record with the same key.
+    /// Waits until the log cleaner has removed that ticket.
     fn compact(&mut self, replica: usize) {
         let [first, second, _] = ROWS;
         let (overwritten, _) = self.offload_keys(replica, TABLE, &[first, second, second])[1];
@@ -417,7 +423,8 @@ impl Model {
             HANG_TIMEOUT,
             "the log cleaner removes the overwritten record",
             || {
-                // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
+                // The log cleaner skips the active segment, and the broker rolls a segment only on
+                // a write.
                 self.send(replica, TABLE, &[("filler", 16)], Codec::None);
                 (!self.stored_offsets(TABLE).contains(&overwritten)).then_some(())
             },
@@ -441,7 +448,8 @@ impl Model {
         }
     }
 
-    /// Offloads a new value to each store and erases it. No replica reads the value before the erasure, so it is not cached.
+    /// Offloads a new value to each store and erases it. No replica reads the value before the
+    /// erasure, so it is not cached.
     fn erase(&mut self, replica: usize) {
         for topic in [self.random.index(2), TABLE] {
             let (offset, id) = self.offload(replica, topic);
@@ -452,7 +460,8 @@ impl Model {
                 self.run(replica, &["erase", name, "0", &offset, "--apply"]),
                 i32::from(topic == TABLE)
             );
-            // A new record with the same value must be readable, and must not make the erased record readable again.
+            // A new record with the same value must be readable, and must not make the erased
+            // record readable again.
             self.next_value = Some(self.values[&id].clone());
             self.erased.insert(id);
             self.offload(replica, topic);
@@ -460,7 +469,8 @@ impl Model {
         self.run(replica, &["gc", "--restore", "--apply"]);
     }
 
-    /// Makes the store unavailable while a replica restarts and clients continue to produce and consume.
+    /// Makes the store unavailable while a replica restarts and clients continue to produce and
+    /// consume.
     fn outage(&mut self, replica: usize) {
         self.link.set(self.random.choose(&[
             Condition::Down,
@@ -475,8 +485,8 @@ impl Model {
         self.is_store_up = true;
     }
 
-    /// Reads every topic through a replica and checks the invariants. Reading may stop early if the store is down or the
-    /// replica lacks a key.
+    /// Reads every topic through a replica and checks the invariants. Reading may stop early if the
+    /// store is down or the replica lacks a key.
     fn check(&self, replica: usize) {
         let (proxy, settings) = &self.replicas[replica];
         let has_all_keys = settings.newest_key >= self.replicas[1 - replica].1.newest_key;
@@ -503,7 +513,8 @@ impl Model {
                 match delivered.get(&offset) {
                     Some(delivered) => assert_eq!(delivered, id),
                     None if !stored.contains(&offset) => assert_eq!(index, TABLE, "{id} is gone"),
-                    // The fallback record of an erased value may be written after the record is skipped.
+                    // The fallback record of an erased value may be written after the record is
+                    // skipped.
                     None if self.erased.contains(id) => {
                         skipped.insert(offset);
                     }
@@ -552,8 +563,8 @@ impl Model {
         assert!(is_intact || is_allowed, "{settings:?} leaked {record:?}");
     }
 
-    /// Returns the original offsets of the records in the fallback topic. Asserts that each record is there because the test
-    /// deleted or erased its object.
+    /// Returns the original offsets of the records in the fallback topic. Asserts that each record
+    /// is there because the test deleted or erased its object.
     fn fallback_offsets(&self, topic: &Topic) -> BTreeSet<i64> {
         let name = format!("{}.claim.missing", topic.name);
         let stored =

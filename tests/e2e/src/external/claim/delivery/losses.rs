@@ -1,5 +1,5 @@
-//! Tests that librdkafka passes many lost values without an error, that a redrive returns them in order, and that a restored value
-//! is delivered.
+//! Tests that librdkafka passes many lost values without an error, that a redrive returns them in
+//! order, and that a restored value is delivered.
 
 use std::process::Command;
 use std::thread::sleep;
@@ -16,7 +16,8 @@ use crate::external::claim::redeem::sha256;
 
 /// The time after which a consumer stops waiting for records and exits.
 const CONSUMER_RUN_TIME: Duration = Duration::from_mins(3);
-/// librdkafka reports an error for the tenth response without a record, unless that has a control batch.
+/// librdkafka reports an error for the tenth response without a record, unless that has a control
+/// batch.
 const VALUES: usize = 24;
 /// The longest time for which a response waits for the store, plus a second.
 const MAX_RESPONSE_WAIT: Duration = Duration::from_secs(6);
@@ -86,7 +87,8 @@ fn librdkafka_passes_many_lost_values_without_an_error_and_receives_them_in_orde
         &yaml,
     );
     assert_eq!(redriven.json()["back"], VALUES, "{redriven:?}");
-    // The original records may be redeemed again too, so only the last ones of each partition are the redriven.
+    // The original records may be redeemed again too, so only the last ones of each partition are
+    // the redriven.
     let read = read_sizes();
     for (partition, values) in sent.chunks(sent.len() / 2).enumerate() {
         let expected = Vec::from_iter(

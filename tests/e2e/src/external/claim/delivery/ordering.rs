@@ -1,5 +1,5 @@
-//! Tests that acknowledged records are in the log, in order, even if sizegate answered the producer's first batch with an
-//! error.
+//! Tests that acknowledged records are in the log, in order, even if sizegate answered the
+//! producer's first batch with an error.
 
 use sizegate_test_support::store_link::{Condition, StoreLink};
 use sizegate_test_support::stores::{Bucket, Server};
@@ -10,10 +10,12 @@ use sizegate_test_support::{
 use super::{Replica, offloading, read};
 use crate::external::claim::redeem::sha256;
 
-/// The value sizes: one large record, and then three small ones that can be distinguished by their size.
+/// The value sizes: one large record, and then three small ones that can be distinguished by their
+/// size.
 const SIZES: [usize; 4] = [2_000_000, 1_001, 1_002, 1_003];
 
-/// Returns idempotent producers that send each record in its own batch without waiting for responses.
+/// Returns idempotent producers that send each record in its own batch without waiting for
+/// responses.
 fn producers() -> [(&'static str, Program); 3] {
     let librdkafka = Program::python("produce.py")
         .arg("client", "confluent")
@@ -33,8 +35,8 @@ fn producers() -> [(&'static str, Program); 3] {
     ]
 }
 
-/// Starts each producer while the store is down, and calls `recover` once the producer's first batch has failed. Then compares
-/// the records in the topic with the producer's delivery reports.
+/// Starts each producer while the store is down, and calls `recover` once the producer's first
+/// batch has failed. Then compares the records in the topic with the producer's delivery reports.
 fn first_batch_fails(recover: fn(&mut Replica, &StoreLink, &Bucket)) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     for (name, producer) in producers() {
@@ -167,7 +169,8 @@ fn later_sequences_fail_until_the_batch_is_resent_or_the_epoch_changes() {
     assert_eq!(producer.send(1, 1, 10), 0);
 }
 
-/// Simulates a leader change: the batch is retried at another broker, and leadership later returns to the first one.
+/// Simulates a leader change: the batch is retried at another broker, and leadership later returns
+/// to the first one.
 #[test]
 fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -186,8 +189,8 @@ fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one()
     assert_eq!(producer.send(0, 0, 100_000), 0);
 
     producer.connection = first;
-    // Wait until the failed batch is older than the proxy's `RETRY_TIMEOUT`, so that the next batch makes the proxy close the
-    // connection.
+    // Wait until the failed batch is older than the proxy's `RETRY_TIMEOUT`, so that the next batch
+    // makes the proxy close the connection.
     std::thread::sleep(std::time::Duration::from_millis(10_100));
     assert_eq!(producer.send(0, 1, 10), 19);
     proxy.log_line(&["connection closed", "retry_overdue"]);
@@ -196,8 +199,9 @@ fn a_batch_that_was_retried_on_another_connection_does_not_block_the_first_one()
     assert_eq!(read(&proxy, &topic, 2).len(), 2);
 }
 
-/// Ordering also matters without a claim check. sizegate itself returns UNKNOWN_TOPIC_OR_PARTITION (3) for a batch that
-/// violates a rule and whose partition does not exist. The producer retries that batch, so later batches must not overtake it.
+/// Ordering also matters without a claim check. sizegate itself returns UNKNOWN_TOPIC_OR_PARTITION
+/// (3) for a batch that violates a rule and whose partition does not exist. The producer retries
+/// that batch, so later batches must not overtake it.
 #[test]
 fn a_batch_for_a_partition_that_does_not_exist_yet_is_not_overtaken() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -209,8 +213,9 @@ fn a_batch_for_a_partition_that_does_not_exist_yet_is_not_overtaken() {
     assert_eq!(producer.send(1, 0, 2_000_000), 3);
     admin::create_partitions(&kafka.bootstrap(), &topic.name, 2);
     assert_eq!(kafka.latest_offset(&topic.name, 1), 0);
-    // These batches exercise the proxy's two fast paths: one for a small request with the same shape as the previous request,
-    // and one for a large request that is evaluated from its header alone.
+    // These batches exercise the proxy's two fast paths: one for a small request with the same
+    // shape as the previous request, and one for a large request that is evaluated from its header
+    // alone.
     for (sequence, bytes) in [(1, 10), (2, 10), (3, 900_000)] {
         assert_eq!(producer.send(0, sequence, bytes), 0);
         assert_eq!(producer.send(1, sequence, bytes), 3);

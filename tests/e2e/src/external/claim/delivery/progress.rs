@@ -1,4 +1,5 @@
-//! Tests that no client setting, value size, mix of partitions or slow link starves a consumer or a producer.
+//! Tests that no client setting, value size, mix of partitions or slow link starves a consumer or a
+//! producer.
 
 use kafka_protocol::messages::FetchRequest;
 use sizegate_protocol::vocabulary::Codec;
@@ -14,11 +15,12 @@ use super::{Replica, claim_check, decode, offloading, produce, read, records_of,
 use crate::external::claim::redeem::{Ask, sha256};
 
 const MIB: usize = 1024 * 1024;
-/// A Fetch wait time that exceeds the test connection's timeout. The test therefore fails if a response is delayed for this
-/// long.
+/// A Fetch wait time that exceeds the test connection's timeout. The test therefore fails if a
+/// response is delayed for this long.
 const FOREVER_MS: i32 = 3_600_000;
 
-/// Returns a Fetch request that reads partition `i` from `offsets[i]`, with the default limit of 1 MiB per partition.
+/// Returns a Fetch request that reads partition `i` from `offsets[i]`, with the default limit of
+/// 1 MiB per partition.
 fn request(topic: &Topic, offsets: &[i64]) -> FetchRequest {
     let mut request = Ask::at(12, 0).request(topic);
     let first = request.topics[0].partitions.remove(0);
@@ -55,7 +57,8 @@ fn fetch_min_bytes_does_not_delay_a_consumer_that_has_data_waiting() {
         (_, next) = decode(records_of(&response).remove(0), next);
         requests += 1;
     }
-    // Ordinary records must arrive about 1 MiB at a time. Responses of 64 KiB would need 55 requests.
+    // Ordinary records must arrive about 1 MiB at a time. Responses of 64 KiB would need 55
+    // requests.
     assert!(requests <= 20, "{requests} requests");
 }
 
@@ -97,8 +100,9 @@ fn a_held_partition_does_not_starve_the_others() {
     let proxy = Replica::start(kafka, &(section + &rule));
     produce(&proxy, &topic, 0, &values(1, 1_100_000));
     store.delete(&store.keys()[0]);
-    // The other two partitions get values that exceed the client's fetch limit. The proxy lowers that limit for partitions with
-    // tickets, so partition 2 also gets ordinary batches that exceed the lowered limit.
+    // The other two partitions get values that exceed the client's fetch limit. The proxy lowers
+    // that limit for partitions with tickets, so partition 2 also gets ordinary batches that exceed
+    // the lowered limit.
     produce(&proxy, &topic, 1, &values(3, 1_200_000));
     produce(&proxy, &topic, 2, &values(1, 1_300_000));
     produce(&proxy, &topic, 2, &values(2, 200_000));
@@ -135,8 +139,8 @@ fn a_slow_consumer_with_an_ordinary_backlog_gets_its_values_although_others_fill
         assert_ne!(records[1], "");
         decode(records[0].clone(), offset)
     };
-    // The proxy does not delay a response with ordinary records to wait for an offloaded value. On a busy machine, the value
-    // may be ready in time anyway, so fetch until a response lacks it.
+    // The proxy does not delay a response with ordinary records to wait for an offloaded value. On
+    // a busy machine, the value may be ready in time anyway, so fetch until a response lacks it.
     let mut next = 0;
     while let (_, after) = fetch_both(next)
         && after > next
@@ -209,8 +213,8 @@ fn consumers_are_served_while_producers_wait_for_long_decodes() {
     );
 }
 
-/// The transfers outlast two timeouts: the producer's request timeout, and the 8 s after which the proxy retries a stalled
-/// transfer.
+/// The transfers outlast two timeouts: the producer's request timeout, and the 8 s after which the
+/// proxy retries a stalled transfer.
 #[test]
 fn a_slow_link_carries_each_value_once() {
     const VALUE_BYTES: usize = 3 * MIB;
@@ -218,7 +222,8 @@ fn a_slow_link_carries_each_value_once() {
     let bucket = Bucket::new(Server::S3sFs);
     let (link, store) = bucket.behind_link();
     let topic = kafka.topic("claims", 1, &[]);
-    // The `event` layout does not derive an object's key from its content, but the retries must still reuse the objects.
+    // The `event` layout does not derive an object's key from its content, but the retries must
+    // still reuse the objects.
     let section = claim_check(&store) + "  layout: event\n";
     let proxy = Replica::start(kafka, &(section + &rule("claims*", "offload")));
     link.set(Condition::Throttled(MIB as u64));

@@ -83,13 +83,14 @@ fn an_empty_store_holds_the_tickets_of_topics_that_have_no_rule() {
         assert_held(&proxy, topic, &["NoTraceInStore"]);
     }
 
-    // Only the first topic has a rule. The store has no trace of that topic's ticket, so the proxy suspects that the store is
-    // the wrong one. It then inspects all topics for tickets, including the second.
+    // Only the first topic has a rule. The store has no trace of that topic's ticket, so the proxy
+    // suspects that the store is the wrong one. It then inspects all topics for tickets, including
+    // the second.
     proxy.replace(&(without_rules + &rule(&topics[0].name, "redeem")));
     assert_held(&proxy, &topics[0], &["NoTraceInStore"]);
     proxy.log_line(&["level=warn", "may be the wrong one"]);
-    // The proxy trusts its last listing of the store for one second. No log line or metric shows when that second ends, so the
-    // test has to sleep.
+    // The proxy trusts its last listing of the store for one second. No log line or metric shows
+    // when that second ends, so the test has to sleep.
     std::thread::sleep(Duration::from_secs(1));
     assert_held(&proxy, &topics[1], &["NoTraceInStore"]);
 
@@ -134,7 +135,8 @@ fn only_a_ticket_younger_than_grace_waits_for_its_object() {
     store.delete(&key);
     assert_held(&proxy, &topic, &["missing"]);
 
-    // Backdate the ticket by two hours. The topic marker shows that the topic has used this store for longer than that.
+    // Backdate the ticket by two hours. The topic marker shows that the topic has used this store
+    // for longer than that.
     let stored = admin::fetch_stored(&kafka.bootstrap(), &topic.name, 0, 1 << 20);
     let mut ticket =
         Ticket::from_json(&sizegate_test_support::fixtures::tickets::values(&stored)[0]).unwrap();
@@ -147,8 +149,8 @@ fn only_a_ticket_younger_than_grace_waits_for_its_object() {
     let old = Record::value(ticket.to_json())
         .key("k")
         .header("x-claim-check", signature);
-    // The backdated tickets refer to the same object as the recent ticket, so they would share its grace period. Restart the
-    // proxy to clear that grace period.
+    // The backdated tickets refer to the same object as the recent ticket, so they would share its
+    // grace period. Restart the proxy to clear that grace period.
     proxy.replace(&yaml);
     let mut connection = Connection::open(proxy.bootstrap());
     let part = Part::new(&topic, batch(vec![old; 3]).build());

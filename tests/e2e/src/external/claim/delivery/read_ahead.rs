@@ -1,4 +1,5 @@
-//! Tests which values are read before their consumer asks for them, and that reading ahead causes no further reads.
+//! Tests which values are read before their consumer asks for them, and that reading ahead causes
+//! no further reads.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -42,7 +43,8 @@ impl Consumer {
         }
     }
 
-    /// Reads the first topic's committed records up to `end`. Each request also asks for the start of the other topics.
+    /// Reads the first topic's committed records up to `end`. Each request also asks for the start
+    /// of the other topics.
     fn read_to(&mut self, topics: &[&Topic], end: i64) {
         eventually(HANG_TIMEOUT, "the consumer reaches its offset", || {
             let mut request = Ask::at(12, self.next)
@@ -232,7 +234,8 @@ fn a_store_that_throttles_receives_at_most_twice_as_many_reads() {
     assert!((120..=240).contains(&requests), "{requests} requests");
 }
 
-/// Has one default Java consumer per topic read `count` values of the topic's size. Returns the store's reads per value.
+/// Has one default Java consumer per topic read `count` values of the topic's size. Returns the
+/// store's reads per value.
 fn reads_per_value(sizes: &[usize], count: u64, pause: Duration) -> f64 {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();

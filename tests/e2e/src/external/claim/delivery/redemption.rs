@@ -1,4 +1,5 @@
-//! Tests that tickets are redeemed even after their rule is changed or removed, and that producers cannot forge them.
+//! Tests that tickets are redeemed even after their rule is changed or removed, and that producers
+//! cannot forge them.
 
 use std::assert_matches;
 use std::fs;
@@ -72,8 +73,8 @@ fn a_replica_without_the_rule_redeems_the_first_ticket_of_a_waiting_fetch() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     for store in [Store::folder(), Store::bucket(Server::S3sFs)] {
         let topic = kafka.topic("claims", 1, &[]);
-        // Put an object into the store first. If the store were empty, a replica without a rule would inspect every topic, and
-        // the test would prove nothing.
+        // Put an object into the store first. If the store were empty, a replica without a rule
+        // would inspect every topic, and the test would prove nothing.
         let mut writer = Replica::start(kafka, &offloading(&store.yaml()));
         produce(
             &writer,
@@ -144,7 +145,8 @@ fn a_replica_that_cannot_list_the_store_holds_tickets_and_serves_other_topics() 
     }
     link.set(Condition::Stalled);
     let reader = Replica::start(kafka, &claim_check(&store));
-    // Fetch both topics in one request. The response must contain the ordinary record and omit the ticket.
+    // Fetch both topics in one request. The response must contain the ordinary record and omit the
+    // ticket.
     let mut both = Ask::at(12, 0).request(&topic);
     both.topics.extend(Ask::at(12, 0).request(&ordinary).topics);
     let mut connection = Connection::open(reader.bootstrap());
@@ -219,7 +221,8 @@ fn the_tickets_of_both_secrets_are_redeemed_after_following_the_log_about_an_ove
     let checked = command::sizegate(&["check", "--cluster"], &yaml).out;
     assert!(!checked.contains("claim_key_"), "{checked}");
 
-    // The key id that the tickets' headers name must stay configured. The same secret under another id is not enough.
+    // The key id that the tickets' headers name must stay configured. The same secret under another
+    // id is not enough.
     let counts = claim(
         &yaml.replace("id: k1", "id: k3"),
         &["verify", &topic.name],
@@ -284,7 +287,8 @@ fn a_made_up_ticket_header_is_refused_on_every_redeemed_topic() {
             let part = Part::new(topic, batch(records).codec(codec).build());
             connection.produce(9, -1, &[part]).remove(0)
         };
-        // The zstd batch is too large to be searched for ticket headers on the session's own thread.
+        // The zstd batch is too large to be searched for ticket headers on the session's own
+        // thread.
         for (codec, padding) in [(Codec::None, 1), (Codec::Zstd, 10), (Codec::Lz4, 1)] {
             let mut records = vec![Record::filled(60_000); padding];
             records.push(Record::value(

@@ -1,5 +1,5 @@
-//! Tests that the tickets and objects written by commit 615bc8d stay readable. `tests/data/claims-v1/README.md` describes
-//! them.
+//! Tests that the tickets and objects written by commit 615bc8d stay readable.
+//! `tests/data/claims-v1/README.md` describes them.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Reads every shape that redeeming can give a partition with ten default clients and a stand-in for brod, all at once through
-//! one proxy.
+//! Reads every shape that redeeming can give a partition with ten default clients and a stand-in
+//! for brod, all at once through one proxy.
 
 mod log;
 
@@ -81,7 +81,8 @@ const CLIENTS: [&str; 11] = [
     "brod-stand-in",
 ];
 
-/// The exemptions. The test confirms that these clients have the same faults when they read from the broker.
+/// The exemptions. The test confirms that these clients have the same faults when they read from
+/// the broker.
 const DELIVERS_MARKERS_AND_ABORTED_RECORDS: &str = "kafka-go";
 const CANNOT_PARSE_MARKERS: &str = "rskafka";
 
@@ -186,7 +187,8 @@ fn await_records(consumers: &[Consumers], cases: &[Case]) {
     });
 }
 
-/// Asserts that no connection fetches in a loop, and that no consumer receives another record meanwhile.
+/// Asserts that no connection fetches in a loop, and that no consumer receives another record
+/// meanwhile.
 fn assert_quiet(site: &Site<'_>, consumers: &[Consumers], cases: &[Case]) {
     let started = Instant::now();
     let seen = site.proxy.log().lines().count();

@@ -1,5 +1,5 @@
-//! Tests that a Java share consumer receives the original values, and that the broker archives no record that the consumer
-//! has not received.
+//! Tests that a Java share consumer receives the original values, and that the broker archives no
+//! record that the consumer has not received.
 
 mod small_records;
 
@@ -25,7 +25,8 @@ use crate::external::claim::redeem::{fallen, sha256, with_fallback};
 
 /// The duration of an acquisition lock on [`broker_with_short_locks`].
 const LOCK: Duration = Duration::from_secs(6);
-/// The number of lock periods after which the broker would have delivered an unacknowledged record five times and archived it.
+/// The number of lock periods after which the broker would have delivered an unacknowledged record
+/// five times and archived it.
 const LOCKS_UNTIL_ARCHIVED: u32 = 6;
 
 fn broker_with_short_locks() -> Arc<Kafka> {
@@ -37,8 +38,8 @@ fn broker_with_short_locks() -> Arc<Kafka> {
     KAFKA.get(|| Kafka::start(LATEST_KAFKA, options))
 }
 
-/// Waits for `count` lock periods. Each period is extended until the proxy has answered another ShareFetch request, which
-/// proves that the consumer is still fetching.
+/// Waits for `count` lock periods. Each period is extended until the proxy has answered another
+/// ShareFetch request, which proves that the consumer is still fetching.
 fn keep_fetching_for_locks(proxy: &Replica, count: u32) {
     let labels = [("api", "ShareFetch")];
     let fetches = || proxy.metrics().sum("request_seconds_count", &labels);
@@ -182,8 +183,9 @@ fn values_arrive_on_their_first_delivery_and_missing_or_erased_ones_go_to_the_fa
     erase_object(&store, &large[19]);
     assert_eq!(expected.remove(&38), Some(sha256(&large[19])));
 
-    // The two clients use ShareFetch versions 1 and 2. Only two of a batch's four large values fit into a response, so the
-    // proxy pauses the partition until it has delivered the others. Most acknowledgements are sent during such a pause.
+    // The two clients use ShareFetch versions 1 and 2. Only two of a batch's four large values fit
+    // into a response, so the proxy pauses the partition until it has delivered the others. Most
+    // acknowledgements are sent during such a pause.
     let consumers = ["4.1.1", LATEST_KAFKA].map(|version| {
         let program = share_consumer_of(version, &proxy, &[&topic]);
         program.arg("p.fetch.max.bytes", 400_000).spawn()
@@ -276,8 +278,9 @@ fn a_missing_value_without_a_fallback_topic_is_not_archived_and_its_neighbours_a
     eventually(HANG_TIMEOUT, "a failed write to the fallback topic", || {
         (proxy.count("claim_fallback_failures_total", &topic) > 0.0).then_some(())
     });
-    // The partition must stay paused for the whole group after the first consumer disconnects. The second consumer joins before
-    // the first leaves. Otherwise the group would be empty and its offsets could be reset, so the proxy could end the pause.
+    // The partition must stay paused for the whole group after the first consumer disconnects. The
+    // second consumer joins before the first leaves. Otherwise the group would be empty and its
+    // offsets could be reset, so the proxy could end the pause.
     let other = kafka.topic("claims", 1, &[]);
     produce(&proxy, &other, 0, &["joined".into()]);
     let second = start(&[&topic, &other]);
@@ -369,8 +372,8 @@ fn a_batch_that_is_too_large_to_open_is_delivered_as_stored_before_it_can_be_arc
     let ticket = received(&[&consumer], &topic).remove(&0).unwrap();
     assert_ne!(ticket, expected[&0]);
 
-    // Raise the budget as the log recommends. The first group then receives the remaining records. A new group receives all
-    // records, with the original value instead of the ticket.
+    // Raise the budget as the log recommends. The first group then receives the remaining records.
+    // A new group receives all records, with the original value instead of the ticket.
     proxy.replace(&small_budget.replace("8MiB", "12MiB"));
     let other_group = share_consumer(&proxy, &[&topic]).spawn();
     wait_for_all(&[&other_group], &topic, &expected);
@@ -500,7 +503,8 @@ fn large_values_that_follow_many_small_records_arrive_on_their_first_delivery() 
     for consumer in consumers {
         consumer.signal("STOP");
     }
-    // A request that still waits at the broker would take the first ticket alone. Clients let it wait for 500 ms.
+    // A request that still waits at the broker would take the first ticket alone. Clients let it
+    // wait for 500 ms.
     std::thread::sleep(Duration::from_secs(2));
     let large = produce(&proxy, &topic, 0, &values(170, 900_000));
     for consumer in consumers {

@@ -1,4 +1,5 @@
-//! Tests stores that lack conditional writes, stores that close connections, and the rotation of store credentials.
+//! Tests stores that lack conditional writes, stores that close connections, and the rotation of
+//! store credentials.
 
 use std::fs;
 
@@ -15,8 +16,8 @@ fn with_option(store: &str, option: &str) -> String {
     store.replace("store_options: {", &format!("store_options: {{{option}, "))
 }
 
-/// Produces the same value twice and reads both records back. Each Produce request must succeed without a retry. `between` runs
-/// between the two requests.
+/// Produces the same value twice and reads both records back. Each Produce request must succeed
+/// without a retry. `between` runs between the two requests.
 fn assert_stores_and_resends(store: &str, between: impl FnOnce()) {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("claims", 1, &[]);
@@ -99,7 +100,8 @@ fn a_rotated_secret_file_of_the_store_is_used_without_a_restart() {
     );
 
     fs::write(&file, format!("{SECRET}\n")).unwrap();
-    // Large uploads use a separate HTTP client that tracks their progress. This value is large enough to use that client.
+    // Large uploads use a separate HTTP client that tracks their progress. This value is large
+    // enough to use that client.
     let sent = produce(&proxy, &topic, 0, &values(1, 500_000));
     assert_eq!(read(&proxy, &topic, 1), sent);
     eventually(HANG_TIMEOUT, "the reload is logged", || {

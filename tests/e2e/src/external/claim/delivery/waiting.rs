@@ -26,8 +26,8 @@ fn produce_ten(proxy: &Sizegate, topic: &Topic) {
     );
 }
 
-/// Starts the stand-in for brod and `kcat -e`, and calls `release` once both have waited for a while. Asserts that each then
-/// receives all ten records.
+/// Starts the stand-in for brod and `kcat -e`, and calls `release` once both have waited for a
+/// while. Asserts that each then receives all ten records.
 fn assert_nothing_is_skipped(proxy: &Sizegate, topic: &Topic, release: impl FnOnce()) {
     let bootstrap = proxy.bootstrap();
     let name = &topic.name;

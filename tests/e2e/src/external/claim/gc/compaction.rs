@@ -29,7 +29,8 @@ fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes
     deployment.produce(&table, "overwritten", 4);
     send(&broker, &table, Record::default().key("deleted"));
 
-    // The topic is not compacted yet, so consumers can still read the old values and `gc` must keep them.
+    // The topic is not compacted yet, so consumers can still read the old values and `gc` must keep
+    // them.
     deployment.collect(&yaml, &[]);
     assert_holds(&deployment.reference, &[1, 2, 3, 4], &[]);
 
@@ -39,7 +40,8 @@ fn overwritten_and_tombstoned_values_are_collected_after_the_log_cleaner_removes
         HANG_TIMEOUT,
         "the log cleaner removes the overwritten records",
         || {
-            // The log cleaner skips the active segment, and the broker rolls a segment only on a write.
+            // The log cleaner skips the active segment, and the broker rolls a segment only on a
+            // write.
             send(&broker, &table, Record::value("x").key("filler"));
             let offsets = read(&broker, &table, 0).into_iter().map(|(at, _)| at);
             offsets.take(2).eq([2, 4]).then_some(())

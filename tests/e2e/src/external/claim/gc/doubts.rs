@@ -1,4 +1,5 @@
-//! Tests that `claim gc` keeps every object whose ticket it may have missed, and collects the others.
+//! Tests that `claim gc` keeps every object whose ticket it may have missed, and collects the
+//! others.
 
 use std::fs;
 
@@ -73,7 +74,8 @@ fn a_ticket_without_headers_in_a_share_groups_dead_letter_topic_protects_its_obj
     let deployment = deploy();
     let kafka = deployment.kafka;
     let yaml = deployment.yaml();
-    // A dead-letter topic causes a cluster-wide finding that would affect other tests, so this test starts its own broker.
+    // A dead-letter topic causes a cluster-wide finding that would affect other tests, so this test
+    // starts its own broker.
     let kafka = &Kafka::start(kafka.version(), KafkaOptions::default());
     let yaml = yaml.replace(&cluster(deployment.kafka), &cluster(kafka));
     let proxy = Sizegate::start(kafka, &yaml.replace(&cluster(kafka), ""));

@@ -178,7 +178,8 @@ fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
     claim(&yaml, &["erase", &topic.name, "0", "0", "--apply"], 0);
 
     for flags in [&[][..], &["--restore"]] {
-        // If `gc` races with an erasure and is killed, it can leave a copy of the object in the trash. Simulate that copy.
+        // If `gc` races with an erasure and is killed, it can leave a copy of the object in the
+        // trash. Simulate that copy.
         fs::write(in_trash(&object), value(1)).unwrap();
         let plan = claim(&yaml, &[&["gc"], flags].concat(), 1);
         assert_holds(&deployment.reference, &[], &[1]);
@@ -191,8 +192,8 @@ fn gc_restores_a_value_that_was_produced_again_but_never_an_erased_one() {
     let verified = claim(&yaml, &["verify", &topic.name], 0);
     assert_eq!(verified["counts"]["erased"], 1);
 
-    // A replica of release 0.2.0 can write an erased object key again. Simulate such an object, which was moved to the trash
-    // two days after the erasure. `gc` must restore it.
+    // A replica of release 0.2.0 can write an erased object key again. Simulate such an object,
+    // which was moved to the trash two days after the erasure. `gc` must restore it.
     fs::write(in_trash(&object), value(1)).unwrap();
     let later = SystemTime::now() + Duration::from_hours(2 * 24);
     set_modified(&in_trash(&object), later);
@@ -227,8 +228,8 @@ fn a_restore_that_races_with_an_erasure_deletes_its_copy() {
         if request.contains("x-amz-copy-source") {
             once.call_once(|| {
                 claim(&direct, &["erase", &topic.name, "0", "0", "--apply"], 0);
-                // Recreate the trashed object, so that the pending copy request succeeds as if the store had read the object
-                // before the erasure.
+                // Recreate the trashed object, so that the pending copy request succeeds as if the
+                // store had read the object before the erasure.
                 shared.put(&trashed, &text);
             });
         }

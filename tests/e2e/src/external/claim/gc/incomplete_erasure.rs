@@ -134,7 +134,8 @@ fn a_store_without_a_trace_of_the_topic_is_left_unchanged_until_its_marker_is_wr
     assert_mentions(&error, "NoTraceInStore");
     assert_eq!(fs::read_dir(folder).unwrap().count(), 0);
 
-    // A replica that has written to the wrong store leaves a marker that is younger than the ticket.
+    // A replica that has written to the wrong store leaves a marker that is younger than the
+    // ticket.
     send(
         &deployment.start().bootstrap(),
         &topic,

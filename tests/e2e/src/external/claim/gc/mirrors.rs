@@ -13,7 +13,8 @@ use crate::external::claim::deployment::{
 };
 use crate::external::claim::redeem::Folder;
 
-/// A topic with the values 1 to 3, and its copy in a mirror cluster. The copy initially has only the first ticket.
+/// A topic with the values 1 to 3, and its copy in a mirror cluster. The copy initially has only
+/// the first ticket.
 struct Mirrored {
     source: Deployment,
     topic: Topic,
@@ -65,8 +66,8 @@ impl Mirrored {
         file
     }
 
-    /// Returns the source cluster's configuration, which declares the mirror. `mirror` is the content of the mirror's
-    /// `config_file`. With `None`, that setting is omitted.
+    /// Returns the source cluster's configuration, which declares the mirror. `mirror` is the
+    /// content of the mirror's `config_file`. With `None`, that setting is omitted.
     fn source_yaml(&self, mirror: Option<&str>) -> String {
         let file = mirror.map(|yaml| self.write("mirror.yaml", yaml));
         let file = file.map(|file| format!(", config_file: '{}'", file.display()));
@@ -92,7 +93,8 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
     let copy = &mirrored.copy;
     mirrored.expire();
 
-    // Running `gc` for the mirror cluster never changes the objects under the source cluster's prefix.
+    // Running `gc` for the mirror cluster never changes the objects under the source cluster's
+    // prefix.
     let arguments = ["gc", &copy.name, "--apply", "--gone-topics"];
     let report = claim(&mirrored.target_yaml(), &arguments, 0);
     assert_eq!(report["topics"], json!([]));
@@ -115,7 +117,8 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
     let servers = cluster_at(&proxy.bootstrap());
     let yaml = mirrored.source_yaml(Some(&(servers + &mirrored.trusting())));
 
-    // The second ticket reaches the mirror only after the first `gc` run, so the next run must restore its object.
+    // The second ticket reaches the mirror only after the first `gc` run, so the next run must
+    // restore its object.
     send(
         &mirrored.target.bootstrap(),
         copy,
@@ -124,7 +127,8 @@ fn gc_keeps_an_object_while_either_cluster_references_it() {
     source.collect(&yaml, &[]);
     assert_holds(&source.reference, &[1, 2, 3], &[]);
 
-    // An environment variable overrides only the source cluster's configuration, and not the mirror's `config_file`.
+    // An environment variable overrides only the source cluster's configuration, and not the
+    // mirror's `config_file`.
     admin::delete_records(&mirrored.target.bootstrap(), &copy.name, 1);
     source.age_by_days(30);
     let output = Command::new(sizegate_test_support::sizegate::program())

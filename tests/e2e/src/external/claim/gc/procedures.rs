@@ -83,7 +83,8 @@ fn erase_removes_an_interrupted_upload_and_advises_gc_for_a_record_that_is_gone(
         &advice,
         "claim gc --apply` daily, which takes up to five days",
     );
-    // Each run starts a minute earlier in the day than the one before it, which is the slowest case.
+    // Each run starts a minute earlier in the day than the one before it, which is the slowest
+    // case.
     let object = object_of(&deployment.store, 1);
     for day in 0..5 {
         claim(&yaml, &["gc", "--apply"], 0);
@@ -180,7 +181,8 @@ fn a_fallback_record_whose_redrive_may_be_deleted_is_sent_only_on_request() {
         Connection::open(kafka.bootstrap()).produce(9, -1, &parts)[0].code,
         0
     );
-    // Once the original record is deleted, `redrive` cannot tell whether it belonged to an aborted transaction.
+    // Once the original record is deleted, `redrive` cannot tell whether it belonged to an aborted
+    // transaction.
     admin::delete_records(&kafka.bootstrap(), name, 1);
     assert_eq!(
         claim(&yaml, &["redrive", name, "--apply"], 1)["records"][0]["withheld"],

@@ -1,5 +1,5 @@
-//! Tests that the data stored by release 0.2.0 (commit 8572810) stays readable. `tests/data/claims-0.2.0/README.md` describes
-//! it.
+//! Tests that the data stored by release 0.2.0 (commit 8572810) stays readable.
+//! `tests/data/claims-0.2.0/README.md` describes it.
 
 use std::fs;
 use std::process::Command;
@@ -62,8 +62,8 @@ fn both_lifetimes_the_markers_and_the_fallback_records_of_release_0_2_0_are_read
     let mut classes = [0, 1].map(|index| records[index]["class"].as_str().unwrap());
     classes.sort_unstable();
     assert_eq!(classes, ["erased", "missing"]);
-    // The fallback records contain the topic id from the fixture's cluster. The new topic has a different id, so `redrive`
-    // treats it as recreated.
+    // The fallback records contain the topic id from the fixture's cluster. The new topic has a
+    // different id, so `redrive` treats it as recreated.
     assert_mentions(
         &claim(&yaml, &["redrive", "scans", "--apply"], 1)["records"],
         "was deleted and created again",
@@ -77,7 +77,8 @@ fn both_lifetimes_the_markers_and_the_fallback_records_of_release_0_2_0_are_read
             .any(|check| check["verdict"] != "fine")
     );
 
-    // There is no rule, so the proxy can tell that the topics hold tickets only from their markers and objects in the store.
+    // There is no rule, so the proxy can tell that the topics hold tickets only from their markers
+    // and objects in the store.
     let proxy = Sizegate::start(&kafka, &policy);
     for topic in [scans, table] {
         let values: Vec<_> = read(&proxy.bootstrap(), &topic, 0)

@@ -1,5 +1,5 @@
-//! Tests the `claim` commands with tickets that were copied to another topic, and with objects that were moved to another
-//! store.
+//! Tests the `claim` commands with tickets that were copied to another topic, and with objects that
+//! were moved to another store.
 
 use std::fs;
 

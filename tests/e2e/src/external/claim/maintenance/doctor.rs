@@ -1,5 +1,5 @@
-//! Tests that `claim doctor` reports bucket versioning, and checks that the store allows the operations that object renewal and
-//! `gc` need.
+//! Tests that `claim doctor` reports bucket versioning, and checks that the store allows the
+//! operations that object renewal and `gc` need.
 
 use std::collections::HashSet;
 use std::sync::Mutex;
@@ -16,7 +16,8 @@ fn a_store_that_forbids_overwriting_or_copying_is_reported() {
     for name in ["renew", "copy"] {
         assert_eq!(diagnosed(&deployment.yaml(), name)[0]["verdict"], "fine");
     }
-    // Simulate GCS without the permission `storage.objects.delete`: objects can be created but not overwritten.
+    // Simulate GCS without the permission `storage.objects.delete`: objects can be created but not
+    // overwritten.
     let written = Mutex::new(HashSet::new());
     let create_only = gateway::before(&direct, move |head| {
         let path = head.strip_prefix("put ")?.split(' ').next()?.to_owned();

@@ -1,4 +1,5 @@
-//! Provides an HTTP gateway in front of a real S3 server, to inject faults that the server cannot produce.
+//! Provides an HTTP gateway in front of a real S3 server, to inject faults that the server cannot
+//! produce.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpStream};
@@ -6,12 +7,14 @@ use std::net::{Shutdown, TcpStream};
 use regex::Regex;
 use sizegate_test_support::tcp;
 
-/// A function that decides whether to reject a request. It receives the request line and the headers in lowercase. It returns
-/// an HTTP status and an S3 error code to reject the request, or `None` to forward it.
+/// A function that decides whether to reject a request. It receives the request line and the
+/// headers in lowercase. It returns an HTTP status and an S3 error code to reject the request, or
+/// `None` to forward it.
 type Filter = dyn Fn(&str) -> Option<(u16, &'static str)> + Send + Sync;
 
-/// Starts a gateway and returns `store_yaml` with the gateway as its endpoint. The gateway rewrites listing requests to ask for
-/// two keys per page. That invalidates their signatures, so the server must not verify signatures.
+/// Starts a gateway and returns `store_yaml` with the gateway as its endpoint. The gateway rewrites
+/// listing requests to ask for two keys per page. That invalidates their signatures, so the server
+/// must not verify signatures.
 pub fn before(
     store_yaml: &str,
     filter: impl Fn(&str) -> Option<(u16, &'static str)> + Send + Sync + 'static,
@@ -48,8 +51,8 @@ fn serve(mut client: &TcpStream, server: &str, filter: &Filter) -> std::io::Resu
     let mut from_server = TcpStream::connect(server)?;
     let mut to_server = from_server.try_clone()?;
     to_server.write_all(head.as_bytes())?;
-    // The server may respond before it has read the whole request body. A failure to forward the body must therefore not close
-    // the connection, as it would in `tcp::forward`.
+    // The server may respond before it has read the whole request body. A failure to forward the
+    // body must therefore not close the connection, as it would in `tcp::forward`.
     std::thread::spawn(move || std::io::copy(&mut reader, &mut to_server));
     std::io::copy(&mut from_server, &mut client)?;
     client.shutdown(Shutdown::Both)

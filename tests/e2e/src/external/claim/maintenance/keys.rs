@@ -1,5 +1,5 @@
-//! Tests removing a key or the `claim_check` section while existing tickets still need it. `check --cluster` and `claim doctor`
-//! must report the problem.
+//! Tests removing a key or the `claim_check` section while existing tickets still need it.
+//! `check --cluster` and `claim doctor` must report the problem.
 
 use std::time::{Duration, SystemTime};
 

@@ -48,7 +48,8 @@ fn verify_stops_asking_a_failing_store_and_still_counts_every_ticket_by_key() {
         [&counts["unknown"], &counts["tickets_by_key"]["k1"]],
         [TICKETS; 2]
     );
-    // Each check has five attempts. Both commands have failed at least 20 checks, and have skipped most of the others.
+    // Each check has five attempts. Both commands have failed at least 20 checks, and have skipped
+    // most of the others.
     let requests = requests.load(Ordering::Relaxed);
     assert!((2 * 20 * 5..TICKETS * 5).contains(&requests), "{requests}");
     let stopped =

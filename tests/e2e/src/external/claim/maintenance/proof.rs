@@ -1,4 +1,5 @@
-//! Tests that `gc` and `orphans` treat an object as unreferenced only after reading every topic that could refer to it.
+//! Tests that `gc` and `orphans` treat an object as unreferenced only after reading every topic
+//! that could refer to it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -25,8 +26,8 @@ fn assert_stops(ran: &CommandOutput, cause: &str) {
     assert!(ran.err.contains(cause), "no `{cause}` in {ran:?}");
 }
 
-/// Creates an old object whose only remaining ticket is in the topic `holder`. The function `copy` transforms the ticket's text
-/// before it is written there.
+/// Creates an old object whose only remaining ticket is in the topic `holder`. The function `copy`
+/// transforms the ticket's text before it is written there.
 fn move_ticket(deployment: &Deployment, holder: &Topic, copy: impl Fn(String) -> String) {
     let offset = deployment
         .kafka
@@ -62,7 +63,8 @@ fn tickets_protect_their_objects_when_the_store_has_another_address() {
     }
     assert_stops(&moved.claim(&["orphans"]), &theirs);
 
-    // Without the proxy's key, the tickets cannot be verified, but they still protect their objects.
+    // Without the proxy's key, the tickets cannot be verified, but they still protect their
+    // objects.
     let keyless = moved.with_keys("[{id: other, secret: 'another secret of thirty-two bytes'}]");
     let ran = keyless.claim(&["gc", "--apply", "--output", "json"]);
     assert_eq!(ran.json()["topics"][0]["with_ticket"], 2, "{ran:?}");
@@ -212,8 +214,8 @@ fn gc_does_not_treat_a_topic_hidden_by_acls_as_deleted() {
     };
     stops_for(&restricted, name);
 
-    // With `redeem: false`, consumers receive tickets and may copy them to the dead-letter topic. The ACLs hide that topic from
-    // `gc`, so `gc` must stop.
+    // With `redeem: false`, consumers receive tickets and may copy them to the dead-letter topic.
+    // The ACLs hide that topic from `gc`, so `gc` must stop.
     acl(name, READ, true);
     acl(&format!("{name}.claim.missing"), DESCRIBE, true);
     let copies = restricted.with_rules(&rule(name, "action: offload, offload: {redeem: false}"));
@@ -273,8 +275,9 @@ fn reading_through_a_proxy_that_redeems_deletes_nothing() {
     assert_eq!(ran.json()["counts"]["tickets"], 1, "{ran:?}");
 }
 
-/// A proxy built from commit 615bc8d redeems tickets even for `claim gc`. Through such a proxy, `gc` sees large values but no
-/// tickets. This test simulates that with a topic that has a large value and no ticket.
+/// A proxy built from commit 615bc8d redeems tickets even for `claim gc`. Through such a proxy,
+/// `gc` sees large values but no tickets. This test simulates that with a topic that has a large
+/// value and no ticket.
 #[test]
 fn a_topic_with_objects_and_large_values_but_no_ticket_deletes_nothing() {
     let deployment = deploy(Store::folder());

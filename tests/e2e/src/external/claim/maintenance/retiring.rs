@@ -1,5 +1,5 @@
-//! Tests that sizegate recommends `action: redeem` for a topic that must not be offloaded. The topic's existing tickets must
-//! stay redeemable after that change.
+//! Tests that sizegate recommends `action: redeem` for a topic that must not be offloaded. The
+//! topic's existing tickets must stay redeemable after that change.
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -47,7 +47,8 @@ fn switching_to_action_redeem_clears_the_findings_and_keeps_old_values_readable(
         let proxy = advised.start();
         let read = fetch_stored(&proxy.bootstrap(), &topic.name, 0, 1 << 20);
         assert!(memchr::memmem::find(&read, &random(100_000, 1)).is_some());
-        // The value is no longer offloaded, so the rule's limit refuses it with MESSAGE_TOO_LARGE (10).
+        // The value is no longer offloaded, so the rule's limit refuses it with MESSAGE_TOO_LARGE
+        // (10).
         assert_eq!(produce(&proxy), 10);
     }
 }

@@ -63,8 +63,8 @@ fn a_cached_value_is_skipped_after_its_erasure_whatever_on_missing_says() {
 
     erase(&store, &key_of(&store, &values[0]));
     sent.remove(&0);
-    // Reading a cached value does not extend its time in the cache, so the value expires even though this loop keeps reading
-    // it.
+    // Reading a cached value does not extend its time in the cache, so the value expires even
+    // though this loop keeps reading it.
     eventually(HANG_TIMEOUT, "the cached value expires", || {
         std::thread::sleep(Duration::from_secs(1));
         (read(&proxy, &topic, 2) == sent).then_some(())
@@ -106,8 +106,8 @@ fn a_compacted_topic_skips_an_erased_value_but_not_a_later_loss_of_the_same_valu
     store.delete(&key);
     assert_held(&proxy, &topic, &["compacted"]);
 
-    // The erased record is skipped although the fallback topic does not exist. The proxy writes the fallback record later, once
-    // that topic is created.
+    // The erased record is skipped although the fallback topic does not exist. The proxy writes the
+    // fallback record later, once that topic is created.
     erase(&store, &key);
     assert_eq!(first_from(&proxy, &topic, 0).offset, 1);
     proxy.log_line(&[

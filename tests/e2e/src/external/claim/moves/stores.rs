@@ -65,8 +65,8 @@ fn a_by_reference_topic_outlives_everything_in_the_expiring_store() {
     );
     assert_eq!(StoredTicket::at(kafka, &topic, 0).ticket.uri, object);
 
-    // A replica that has neither the reference store nor the topic's rule withholds the ticket. A reload cannot add the
-    // reference store, so the log asks for a restart.
+    // A replica that has neither the reference store nor the topic's rule withholds the ticket. A
+    // reload cannot add the reference store, so the log asks for a restart.
     let other_rule = rule("other*", "offload");
     proxy.replace(&(claim_check(&age.yaml()) + &other_rule));
     wait_for_listings(&proxy);

@@ -1,4 +1,5 @@
-//! Tests the `config` gate where a topic's retention, or the brokers' default, exceeds that of the stored objects.
+//! Tests the `config` gate where a topic's retention, or the brokers' default, exceeds that of the
+//! stored objects.
 
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::relay::{Configs, Relay};

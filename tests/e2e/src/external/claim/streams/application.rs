@@ -1,4 +1,5 @@
-//! Tests that a Kafka Streams application processes 2 MB values exactly once, and restores them after losing its local state.
+//! Tests that a Kafka Streams application processes 2 MB values exactly once, and restores them
+//! after losing its local state.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +56,8 @@ impl Application {
         self.outputs.push(format!("{document} {}", sha256(merged)));
     }
 
-    /// Runs a new instance, which has no local state, until it has processed all parts or has failed.
+    /// Runs a new instance, which has no local state, until it has processed all parts or has
+    /// failed.
     fn run(&self, sizegate: &Sizegate) -> Value {
         let done = Program::java_with("StreamsMerge", VERSION, "streams")
             .arg("bootstrap", sizegate.bootstrap())
@@ -88,7 +90,8 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     let mut deployment = deploy(kafka);
     deployment.options = format!("  fallback: {{topic: {fallback}}}\n");
 
-    // The internal topics outlive the objects, so their values go to the reference store whatever the rule says.
+    // The internal topics outlive the objects, so their values go to the reference store whatever
+    // the rule says.
     deployment.rules = format!("rules: [{}]", rule("merge", &format!("{id}-*"), "age"));
     let sizegate = deployment.start();
     for document in ["a", "b", "a"] {
@@ -103,14 +106,15 @@ fn processes_and_restores_large_values(protocol: &'static str) {
     );
     assert_eq!(deployment.findings(&id), [] as [Value; 0]);
 
-    // The new proxy has an empty cache, so the restored values come from the object store. Document `b` gets no new part, so it
-    // can be in the new instance's state store only if it was restored.
+    // The new proxy has an empty cache, so the restored values come from the object store. Document
+    // `b` gets no new part, so it can be in the new instance's state store only if it was restored.
     drop(sizegate);
     let sizegate = deployment.start();
     application.add_part(&sizegate, "a");
     assert_eq!(application.run(&sizegate), application.expected(3));
 
-    // Each of the four parts creates one object in each of four topics: input, repartition, changelog and output.
+    // Each of the four parts creates one object in each of four topics: input, repartition,
+    // changelog and output.
     assert_eq!(deployment.reference.keys().len(), 8);
     assert_eq!(deployment.store.keys().len(), 8);
     assert_eq!(kafka.latest_offset(&fallback, 0), 0);
@@ -123,7 +127,8 @@ fn an_application_that_creates_its_topics_restores_large_values() {
     processes_and_restores_large_values("classic");
 }
 
-/// With the Streams group protocol, the broker creates the internal topics from the configs in StreamsGroupHeartbeat.
+/// With the Streams group protocol, the broker creates the internal topics from the configs in
+/// StreamsGroupHeartbeat.
 #[test]
 fn an_application_whose_topics_the_broker_creates_restores_large_values() {
     processes_and_restores_large_values("streams");

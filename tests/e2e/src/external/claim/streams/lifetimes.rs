@@ -1,6 +1,6 @@
-//! Tests how the `config` gate, the findings and the retention checks treat a topic's retention. With `lifetime: reference`,
-//! they must accept any retention. With `lifetime: age`, they must recommend `lifetime: reference` if the retention is too
-//! long.
+//! Tests how the `config` gate, the findings and the retention checks treat a topic's retention.
+//! With `lifetime: reference`, they must accept any retention. With `lifetime: age`, they must
+//! recommend `lifetime: reference` if the retention is too long.
 
 use serde_json::Value;
 use sizegate_test_support::admin::delete_records;
@@ -13,7 +13,8 @@ use crate::governed::{create, is_refused, set};
 
 const REMEDY: &str = "lifetime: reference";
 const YEAR_MS: &str = "31536000000";
-/// Topic settings that keep tickets for longer than `claim_check.retention`, each with a suffix for the topic's name.
+/// Topic settings that keep tickets for longer than `claim_check.retention`, each with a suffix for
+/// the topic's name.
 const UNCOVERED: [(&str, (&str, &str)); 3] = [
     ("compacted", ("cleanup.policy", "compact")),
     ("long", ("retention.ms", YEAR_MS)),
@@ -30,7 +31,8 @@ fn summary(findings: &[Value]) -> Vec<String> {
     findings.iter().map(line).collect()
 }
 
-/// Returns a deployment whose topics share one fallback topic. That topic's retention is within `claim_check.retention`.
+/// Returns a deployment whose topics share one fallback topic. That topic's retention is within
+/// `claim_check.retention`.
 fn deploy_with_fallback(kafka: &'static Kafka) -> Deployment {
     let mut deployment = deploy(kafka);
     deployment.options = format!(
@@ -77,7 +79,8 @@ fn the_config_gate_accepts_any_retention_after_its_advice_is_followed() {
             }
         }
 
-        // A compacted fallback topic is refused with either lifetime, because compaction would remove records from it.
+        // A compacted fallback topic is refused with either lifetime, because compaction would
+        // remove records from it.
         let fallback = format!("{}.claim.missing", existing.name);
         let compact = [("cleanup.policy", Some("compact"))];
         let refused = create(&mut connection, 7, &[(&fallback, &compact)]).remove(0);
@@ -302,8 +305,8 @@ fn a_removed_key_is_reported_while_a_topic_may_keep_its_tickets_indefinitely() {
     let mut deployment = deploy_with_fallback(kafka);
     deployment.rules = format!("rules: [{}]", rule("large", &topic.name, "reference"));
     produce(&deployment.start(), &topic, "key", &value(100_000, 1));
-    // After this deletion, `check` cannot sample a ticket signed with the old key, so the finding must come from the key's
-    // marker in the store.
+    // After this deletion, `check` cannot sample a ticket signed with the old key, so the finding
+    // must come from the key's marker in the store.
     delete_records(&kafka.bootstrap(), &topic.name, 1);
 
     deployment.keys = "[{id: k2, secret: 'another secret, of thirty-two bytes'}]".to_owned();

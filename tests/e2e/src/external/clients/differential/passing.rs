@@ -1,8 +1,8 @@
-//! Tests Produce requests near the size at which sizegate starts streaming. The requests are corrupted at
-//! random positions and sent in fragments.
+//! Tests Produce requests near the size at which sizegate starts streaming. The requests are
+//! corrupted at random positions and sent in fragments.
 //!
-//! Each request has two copies, one for the broker and one for sizegate, and both get the same corruption. Topic names and ids
-//! are never corrupted where they differ between the copies.
+//! Each request has two copies, one for the broker and one for sizegate, and both get the same
+//! corruption. Topic names and ids are never corrupted where they differ between the copies.
 
 use std::ops::Range;
 
@@ -19,7 +19,8 @@ const CASES: u64 = 160;
 /// The `max.message.bytes` of one of the topics, which sizegate learns from the broker.
 const LIMIT: usize = 100_000;
 
-/// Returns random records for a partition: valid, or with a defect that the batch header may or may not reveal.
+/// Returns random records for a partition: valid, or with a defect that the batch header may or may
+/// not reveal.
 fn records(random: &mut Random) -> Bytes {
     let bytes = random.choose(&[
         200,
@@ -91,7 +92,8 @@ fn batches(request: &RawProduce, frame: &[u8]) -> Vec<Range<usize>> {
     found
 }
 
-/// Picks a position to corrupt: near the start of the frame, in or just before a batch header, or at the end of the frame.
+/// Picks a position to corrupt: near the start of the frame, in or just before a batch header, or
+/// at the end of the frame.
 fn place(random: &mut Random, batches: &[Range<usize>], frame_bytes: usize) -> usize {
     let batch = batches[random.index(batches.len())].clone();
     match random.index(6) {
@@ -102,8 +104,8 @@ fn place(random: &mut Random, batches: &[Range<usize>], frame_bytes: usize) -> u
     }
 }
 
-/// Corrupts both frames identically. Returns `false` if the frames already differ at a position that was chosen for corruption.
-/// The caller must then skip the case.
+/// Corrupts both frames identically. Returns `false` if the frames already differ at a position
+/// that was chosen for corruption. The caller must then skip the case.
 fn mutate(frames: &mut [Vec<u8>; 2], batches: &[Range<usize>], random: &mut Random) -> bool {
     for _ in 0..random.choose(&[0, 1, 1, 1, 2]) {
         let at = place(random, batches, frames[0].len());
@@ -137,8 +139,8 @@ fn mutate(frames: &mut [Vec<u8>; 2], batches: &[Range<usize>], random: &mut Rand
     true
 }
 
-/// Returns whether a partition has null records. Such cases are skipped here, because sizegate answers them but a broker may not.
-/// A separate test covers them.
+/// Returns whether a partition has null records. Such cases are skipped here, because sizegate
+/// answers them but a broker may not. A separate test covers them.
 fn has_null_records(frame: &[u8]) -> bool {
     let version = i16::from_be_bytes([frame[6], frame[7]]);
     let mut layout = ProduceLayout::default();
@@ -184,8 +186,9 @@ fn compare_one(ways: &Ways, topics: &[Vec<Topic>; 2], seed: u64) -> Option<(Vec<
     let case = format!("seed {seed}, v{}, pieces {pieces:?}", requests[0].version);
     let frames = frames.each_ref().map(Vec::as_slice);
     let (responses, end) = ways.compare_in_pieces(topics, &case, frames, &pieces);
-    // With acks=0, the connection can close while the broker is still appending the request's valid batches. Wait for them,
-    // because the next request could otherwise overtake them and get different offsets.
+    // With acks=0, the connection can close while the broker is still appending the request's valid
+    // batches. Wait for them, because the next request could otherwise overtake them and get
+    // different offsets.
     if end == End::Closed && is_without_acks(frames[0]) {
         ways.stored_the_same(topics, &[3, 3]);
     }

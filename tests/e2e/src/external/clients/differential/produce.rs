@@ -1,4 +1,5 @@
-//! Tests Produce requests that are valid, oversized, or invalid in each way that a broker distinguishes.
+//! Tests Produce requests that are valid, oversized, or invalid in each way that a broker
+//! distinguishes.
 
 use std::time::Duration;
 
@@ -37,14 +38,16 @@ pub fn sizes_around_the_limit_at_every_version_acks_and_codec(version: &str) {
                 .header("h", *b"v")
         });
         let batch = batch(records).codec(*codec).build();
-        // Vary the limit instead of the batch, because a compressed batch cannot be built to an exact size.
+        // Vary the limit instead of the batch, because a compressed batch cannot be built to an
+        // exact size.
         let limits = [batch.len() + 1, batch.len(), batch.len() - 1].map(|limit| limit.to_string());
         let configs = limits
             .each_ref()
             .map(|limit| [("max.message.bytes", limit.as_str())]);
         let topics = ways.mirrored(&configs.each_ref().map(|config| (1, config.as_slice())));
         for api_version in VERSIONS {
-            // The handling of `acks` does not depend on the codec, except that older versions reject zstd.
+            // The handling of `acks` does not depend on the codec, except that older versions
+            // reject zstd.
             let all_acks: &[i16] = match codec {
                 Codec::None | Codec::Zstd => &[-1, 1, 0, 2, -2],
                 _ => &[-1],
@@ -182,8 +185,9 @@ pub fn invalid_batches_that_the_broker_rejects_before_or_after_its_size_check(ve
         "a large batch without a payload".into(),
         batch([]).count(0).payload(vec![0; 3 * LIMIT]).build(),
     ));
-    // The latest broker gets every flaw at each Produce version that changes the checks or the response. Older brokers get
-    // every flaw at the newest version. Each flaw is also sent at one more version, chosen in rotation.
+    // The latest broker gets every flaw at each Produce version that changes the checks or the
+    // response. Older brokers get every flaw at the newest version. Each flaw is also sent at one
+    // more version, chosen in rotation.
     let always: &[i16] = if version == LATEST_KAFKA {
         &[3, 8, 13]
     } else {
@@ -244,8 +248,8 @@ pub fn topics_and_partitions_that_do_not_exist(version: &str) {
     for api_version in VERSIONS {
         for acks in [-1, 1, 0] {
             for bytes in [500, LIMIT + 1, 1_100_000] {
-                // The largest size also exceeds the brokers' default limit. Send it only in v9 (by topic name)
-                // and v13 (by topic id).
+                // The largest size also exceeds the brokers' default limit. Send it only in v9 (by
+                // topic name) and v13 (by topic id).
                 if bytes > 1_000_000 && !(acks == -1 && matches!(api_version, 9 | 13)) {
                     continue;
                 }
@@ -281,7 +285,8 @@ pub fn topics_and_partitions_that_do_not_exist(version: &str) {
             }
         }
     }
-    // Combine unknown and known partitions in one request, with every combination of small and large batches.
+    // Combine unknown and known partitions in one request, with every combination of small and
+    // large batches.
     for api_version in [3, 8, 12, 13] {
         for known in [small(), large()] {
             for unknown in [small(), large()] {
@@ -387,7 +392,8 @@ pub fn a_topic_repeated_in_many_entries_is_answered_once_per_partition(version: 
             ways.stored_the_same(&topics, &[40, 1]);
         }
     }
-    // This request is sent only through sizegate, because on the direct path the broker takes seconds to process it.
+    // This request is sent only through sizegate, because on the direct path the broker takes
+    // seconds to process it.
     let heard = super::ways::talk(
         &ways.sizegate.bootstrap(),
         &[request(8, -1, 1_000, &topics[1])],
@@ -442,7 +448,8 @@ pub fn transactional_batches_out_of_order(version: &str) {
     let topics = ways.mirrored(&[(2, &[("max.message.bytes", LIMIT_TEXT)])]);
     for api_version in 3..=13 {
         for acks in [-1, 1, 0] {
-            // A transactional batch in a request without a transactional id fails the whole request, whichever client sends it.
+            // A transactional batch in a request without a transactional id fails the whole
+            // request, whichever client sends it.
             for (spoilt, beside) in [
                 (500, 500),
                 (500, LIMIT + 1),

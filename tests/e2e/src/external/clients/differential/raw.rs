@@ -36,7 +36,8 @@ pub struct RawPartition {
 }
 
 impl RawProduce {
-    /// Creates a request with these topic entries. Each entry is a topic with its partition indexes and their batches.
+    /// Creates a request with these topic entries. Each entry is a topic with its partition indexes
+    /// and their batches.
     pub fn new(version: i16, acks: i16, topics: &[(&Topic, &[(i32, Bytes)])]) -> Self {
         let partition = |(index, records): &(i32, Bytes)| RawPartition {
             index: *index,
@@ -114,14 +115,16 @@ impl RawProduce {
     }
 }
 
-/// Builds a frame for any API, version and body. If the header is flexible, `body` must start with its tagged fields.
+/// Builds a frame for any API, version and body. If the header is flexible, `body` must start with
+/// its tagged fields.
 pub fn any_frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
     let mut out = head(api_key, version, correlation_id, Some(b"raw"));
     out.extend(body);
     finish(out)
 }
 
-/// Encodes a request header up to and including the client id, after a placeholder for the length prefix.
+/// Encodes a request header up to and including the client id, after a placeholder for the length
+/// prefix.
 pub fn head(api_key: i16, version: i16, correlation_id: i32, client_id: Option<&[u8]>) -> Vec<u8> {
     let mut out = vec![0; 4];
     out.extend(api_key.to_be_bytes());

@@ -1,4 +1,5 @@
-//! Tests behaviour that is common to all requests: headers, tagged fields, lengths, versions and ordering.
+//! Tests behaviour that is common to all requests: headers, tagged fields, lengths, versions and
+//! ordering.
 
 use bytes::Bytes;
 use sizegate_test_support::{HANG_TIMEOUT, Topic, batch_of_bytes};
@@ -13,8 +14,9 @@ fn both(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
     ]
 }
 
-/// Calls [`both`] until the broker gives the same response before and after the proxied request. An ApiVersions response can
-/// change in between, because it contains an epoch that increases whenever another test creates a topic.
+/// Calls [`both`] until the broker gives the same response before and after the proxied request. An
+/// ApiVersions response can change in between, because it contains an epoch that increases whenever
+/// another test creates a topic.
 fn both_at_rest(ways: &super::ways::Ways, frames: &[Vec<u8>]) -> [Heard; 2] {
     sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's response is stable", || {
         let [before, proxied] = both(ways, frames);
@@ -213,7 +215,8 @@ pub fn unknown_api_keys_and_versions(version: &str) {
 pub fn frames_of_impossible_lengths(version: &str) {
     let ways = ways(version);
     for length in [0, 1, 3, 7, -1, i32::MIN, i32::MAX, 104_857_601] {
-        // Use the API key of Metadata. With that of Produce, sizegate would read an oversized request to its end and answer it.
+        // Use the API key of Metadata. With that of Produce, sizegate would read an oversized
+        // request to its end and answer it.
         let frame = [&i32::to_be_bytes(length)[..], &[0, 3], &[0; 64]].concat();
         let [direct, proxied] = both(ways, &[frame]);
         assert_same(&format!("a frame of {length} bytes"), &direct, &proxied);
@@ -280,7 +283,8 @@ pub fn api_versions_in_every_version(version: &str) {
     }
 }
 
-/// Encodes an ApiVersions v3 body, preceded by the header's empty tagged fields. Versions 5 and later need more fields.
+/// Encodes an ApiVersions v3 body, preceded by the header's empty tagged fields. Versions 5 and
+/// later need more fields.
 fn software(name: &[u8], version: &[u8], tags: &[(u32, Vec<u8>)]) -> Vec<u8> {
     let mut body = vec![0];
     put_string(&mut body, true, Some(name));
@@ -312,12 +316,12 @@ pub fn pipelined_requests_are_answered_in_order(version: &str) {
                     request.frame()
                 }
             };
-            // Request 198 is oversized and has acks=0. Both paths answer all earlier requests, and then only the broker
-            // closes the connection.
+            // Request 198 is oversized and has acks=0. Both paths answer all earlier requests, and
+            // then only the broker closes the connection.
             let frames: Vec<_> = (0..200).map(frame).collect();
             let mut heard = talk(&address, &frames, RESPONSE_TIMEOUT);
-            // The broker closes the connection before it has read the last request. This causes a TCP reset, which may discard
-            // the last responses. Retry in that case.
+            // The broker closes the connection before it has read the last request. This causes a
+            // TCP reset, which may discard the last responses. Retry in that case.
             let is_broker = address == ways.kafka.bootstrap();
             for _ in 0..20 {
                 if is_broker && heard.frames.len() < 198 {

@@ -1,4 +1,5 @@
-//! Tests that the responses to requests other than Produce are identical to the broker's, except for addresses.
+//! Tests that the responses to requests other than Produce are identical to the broker's, except
+//! for addresses.
 
 use bytes::Bytes;
 use kafka_protocol::messages::*;
@@ -11,11 +12,12 @@ use sizegate_test_support::{Connection, batch_of_bytes};
 use super::raw::any_frame;
 use super::ways::{End, Heard, RESPONSE_TIMEOUT, SILENCE, Ways, talk, ways};
 
-/// The maximum number of attempts at a comparison. An attempt is repeated if another test changes the cluster during it.
+/// The maximum number of attempts at a comparison. An attempt is repeated if another test changes
+/// the cluster during it.
 const ATTEMPTS: usize = 40;
 
-/// The API keys of StreamsGroupHeartbeat, StreamsGroupDescribe and two newer requests. `kafka-protocol` cannot encode them,
-/// so they are compared only with invalid bodies.
+/// The API keys of StreamsGroupHeartbeat, StreamsGroupDescribe and two newer requests.
+/// `kafka-protocol` cannot encode them, so they are compared only with invalid bodies.
 const UNKNOWN_TO_US: [i16; 4] = [88, 89, 93, 94];
 
 /// A request type that `kafka-protocol` can encode, with every field at its default.
@@ -134,7 +136,8 @@ pub fn every_other_request_in_every_version_with_a_minimal_body(version: &str) {
             continue;
         };
         for api_version in oldest..=newest {
-            // If `kafka-protocol` does not know this version, use the body of the nearest one. The response may then be an error.
+            // If `kafka-protocol` does not know this version, use the body of the nearest one. The
+            // response may then be an error.
             let mut frame = (minimal.frame)(api_version.clamp(minimal.oldest, minimal.newest));
             frame[6..8].copy_from_slice(&api_version.to_be_bytes());
             compare(
@@ -305,9 +308,10 @@ fn advertised(ways: &Ways) -> Vec<(i16, i16, i16)> {
         .collect()
 }
 
-/// Asserts that sizegate returns the broker's response byte for byte, except for addresses. Returns whether there was a response.
-/// To rule out concurrent changes, the broker is asked directly before and after the proxied request. The comparison counts only
-/// if those two responses are equal.
+/// Asserts that sizegate returns the broker's response byte for byte, except for addresses. Returns
+/// whether there was a response. To rule out concurrent changes, the broker is asked directly
+/// before and after the proxied request. The comparison counts only if those two responses are
+/// equal.
 fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
     let patience = if is_never_answered(frame) {
         SILENCE
@@ -367,17 +371,19 @@ fn compare(ways: &Ways, case: &str, api_key: i16, frame: &[u8]) -> bool {
     panic!("{case}: the broker never returned the same response twice in a row");
 }
 
-/// Returns whether the broker never answers this request. That is true of an empty AddPartitionsToTxn request from v4 on.
+/// Returns whether the broker never answers this request. That is true of an empty
+/// AddPartitionsToTxn request from v4 on.
 fn is_never_answered(frame: &[u8]) -> bool {
     let empty = frame.ends_with(&[1, 0]) && frame.len() < 24;
     frame[4..6] == AddPartitionsToTxnRequest::KEY.to_be_bytes() && frame[7] >= 4 && empty
 }
 
-/// The API key of DescribeLogDirs. Its response has the logs' sizes on disk, which other tests change concurrently.
+/// The API key of DescribeLogDirs. Its response has the logs' sizes on disk, which other tests
+/// change concurrently.
 const DESCRIBE_LOG_DIRS: i16 = 35;
 
-/// Returns whether this API's responses differ every time, because they contain new ids, timestamps or other tests' activity.
-/// Only the lengths of such responses are compared.
+/// Returns whether this API's responses differ every time, because they contain new ids, timestamps
+/// or other tests' activity. Only the lengths of such responses are compared.
 fn is_never_the_same(api_key: i16) -> bool {
     matches!(
         api_key,
@@ -388,8 +394,9 @@ fn is_never_the_same(api_key: i16) -> bool {
     )
 }
 
-/// Returns whether other tests can change this API's response and then change it back. For example, a transaction becomes
-/// ongoing again, a group becomes stable again, or a new topic takes as many bytes in the response as a deleted one.
+/// Returns whether other tests can change this API's response and then change it back. For example,
+/// a transaction becomes ongoing again, a group becomes stable again, or a new topic takes as many
+/// bytes in the response as a deleted one.
 fn may_change_and_change_back(api_key: i16) -> bool {
     matches!(
         api_key,
@@ -418,10 +425,11 @@ fn translated(ways: &Ways, frame: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Asserts that no response contains a broker's host and port, whether the port is an INT32, an INT16 or text.
+/// Asserts that no response contains a broker's host and port, whether the port is an INT32, an
+/// INT16 or text.
 ///
-/// This does not apply to DescribeConfigs for a broker, which returns `advertised.listeners` as a setting. No client
-/// connects to that value.
+/// This does not apply to DescribeConfigs for a broker, which returns `advertised.listeners` as a
+/// setting. No client connects to that value.
 fn assert_names_no_broker(ways: &Ways, case: &str, heard: &Heard) {
     let first: u16 = ways
         .kafka

@@ -1,5 +1,5 @@
-//! Tests Produce requests that mix invalid and valid batches. Some defects fail the whole request, some fail their
-//! partition, and some matter only in the last batch of a partition.
+//! Tests Produce requests that mix invalid and valid batches. Some defects fail the whole request,
+//! some fail their partition, and some matter only in the last batch of a partition.
 
 use bytes::Bytes;
 use sizegate_test_support::{Topic, batch_of_bytes};

@@ -42,8 +42,8 @@ pub enum End {
     Silent,
 }
 
-/// The result of a case: the responses and the connection's final state. The responses have no length prefix,
-/// and the probe's response is omitted.
+/// The result of a case: the responses and the connection's final state. The responses have no
+/// length prefix, and the probe's response is omitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heard {
     pub frames: Vec<Vec<u8>>,
@@ -55,7 +55,8 @@ pub struct Heard {
 pub enum Intended {
     /// Only sizegate's text in `error_message` differs.
     TextOnly,
-    /// The broker neither answers nor closes the connection, whereas sizegate returns INVALID_RECORD (87).
+    /// The broker neither answers nor closes the connection, whereas sizegate returns
+    /// INVALID_RECORD (87).
     AnsweredInsteadOfSilence,
 }
 
@@ -77,12 +78,13 @@ pub fn ways(version: &str) -> &'static Ways {
 }
 
 impl Ways {
-    /// Creates two identical sets of topics, one for the direct path and one for the proxied path. Each entry of `descriptions`
-    /// gives one topic's partition count and configs.
+    /// Creates two identical sets of topics, one for the direct path and one for the proxied path.
+    /// Each entry of `descriptions` gives one topic's partition count and configs.
     pub fn mirrored(&self, descriptions: &[(i32, &[(&str, &str)])]) -> [Vec<Topic>; 2] {
         let make = |side: &str| {
             let topic = |(partitions, configs): &(i32, &[(&str, &str)])| {
-                // Disable retention, because the records' timestamps are older than the default retention time.
+                // Disable retention, because the records' timestamps are older than the default
+                // retention time.
                 let configs = [&[("retention.ms", "-1")], *configs].concat();
                 self.kafka.topic(side, *partitions, &configs)
             };
@@ -96,7 +98,8 @@ impl Ways {
         topics
     }
 
-    /// Waits until the broker leads a new topic's partition. Only a leader answers an empty batch with INVALID_RECORD (87).
+    /// Waits until the broker leads a new topic's partition. Only a leader answers an empty batch
+    /// with INVALID_RECORD (87).
     fn wait_for_leader(&self, topic: &Topic, partition: i32) {
         let nothing = RawProduce::one(9, -1, topic, partition, Bytes::new()).frame();
         sizegate_test_support::eventually(HANG_TIMEOUT, "the partition has a leader", || {
@@ -110,8 +113,9 @@ impl Ways {
         });
     }
 
-    /// Waits until the topics of both paths have the same end offsets. `partitions` has each topic's partition count.
-    /// Waiting is necessary with acks=0: a refusal can close the connection while the broker is still appending other batches.
+    /// Waits until the topics of both paths have the same end offsets. `partitions` has each
+    /// topic's partition count. Waiting is necessary with acks=0: a refusal can close the
+    /// connection while the broker is still appending other batches.
     pub fn stored_the_same(&self, topics: &[Vec<Topic>; 2], partitions: &[i32]) {
         for (place, partition) in partitions
             .iter()
@@ -127,7 +131,8 @@ impl Ways {
         }
     }
 
-    /// Sends a case over both paths, and asserts that the Produce responses and connection states differ only as `intended`.
+    /// Sends a case over both paths, and asserts that the Produce responses and connection states
+    /// differ only as `intended`.
     pub fn compare(
         &self,
         topics: &[Vec<Topic>; 2],
@@ -169,8 +174,9 @@ impl Ways {
         proxied.0
     }
 
-    /// Hides an intended difference. After refusing a batch with `acks=0`, the broker closes the connection but sizegate keeps it
-    /// open. If sizegate has reported such a refusal, this marks the proxied connection as closed too.
+    /// Hides an intended difference. After refusing a batch with `acks=0`, the broker closes the
+    /// connection but sizegate keeps it open. If sizegate has reported such a refusal, this marks
+    /// the proxied connection as closed too.
     fn close_after_dropping(
         &self,
         frame: &[u8],
@@ -203,7 +209,8 @@ impl Ways {
         }
     }
 
-    /// Compares like [`Self::compare`], but takes one frame per path and sends sizegate's frame in `pieces`.
+    /// Compares like [`Self::compare`], but takes one frame per path and sends sizegate's frame in
+    /// `pieces`.
     pub fn compare_in_pieces(
         &self,
         topics: &[Vec<Topic>; 2],
@@ -266,9 +273,11 @@ pub fn talk(address: &str, frames: &[Vec<u8>], patience: Duration) -> Heard {
     hear(connection, patience)
 }
 
-/// Sends a probe request, and collects responses until the probe is answered, the connection closes or a read times out.
+/// Sends a probe request, and collects responses until the probe is answered, the connection closes
+/// or a read times out.
 fn hear(mut connection: Connection, patience: Duration) -> Heard {
-    // The probe is a Metadata request for no topics. An ApiVersions request would take the broker longer than most cases do.
+    // The probe is a Metadata request for no topics. An ApiVersions request would take the broker
+    // longer than most cases do.
     connection.send_bytes(&any_frame(3, 1, PROBE, &0_i32.to_be_bytes()));
     let mut heard = Heard {
         frames: Vec::new(),
@@ -287,7 +296,8 @@ fn hear(mut connection: Connection, patience: Duration) -> Heard {
     }
 }
 
-/// Decodes the results of all partitions. Each topic is renamed after its index in `topics`, so that the paths can be compared.
+/// Decodes the results of all partitions. Each topic is renamed after its index in `topics`, so
+/// that the paths can be compared.
 fn produce_responses(heard: &Heard, version: i16, topics: &[Topic], case: &str) -> Vec<Response> {
     let mut found = Vec::new();
     for frame in &heard.frames {
@@ -314,8 +324,9 @@ fn produce_responses(heard: &Heard, version: i16, topics: &[Topic], case: &str) 
     found
 }
 
-/// Removes sizegate's error messages, so that the responses can be compared with the broker's. From Produce v8 on, also asserts
-/// that every MESSAGE_TOO_LARGE (10) comes with a message from sizegate.
+/// Removes sizegate's error messages, so that the responses can be compared with the broker's. From
+/// Produce v8 on, also asserts that every MESSAGE_TOO_LARGE (10) comes with a message from
+/// sizegate.
 fn without_our_text(responses: &[Response], version: i16, case: &str) -> Vec<Response> {
     let mut responses = responses.to_vec();
     for response in &mut responses {

@@ -1,4 +1,5 @@
-//! Tests that nothing is diverted from or to a compacted topic, and that the predictions agree with the proxy.
+//! Tests that nothing is diverted from or to a compacted topic, and that the predictions agree with
+//! the proxy.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Tests that divided and diverted records keep their order, and that a failing side topic does not affect other side topics.
+//! Tests that divided and diverted records keep their order, and that a failing side topic does not
+//! affect other side topics.
 
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::batch::Codec;
@@ -15,8 +16,9 @@ fn keys(kafka: &Kafka, topic: &Topic) -> Vec<u64> {
         .collect()
 }
 
-/// Returns a record with a 500-byte value. The values alternate between 500 compressible and 500 random ones, so the
-/// average compression ratio does not predict the compressed size of a part of a batch.
+/// Returns a record with a 500-byte value. The values alternate between 500 compressible and 500
+/// random ones, so the average compression ratio does not predict the compressed size of a part of
+/// a batch.
 fn line(key: u64) -> Record {
     let record = if key % 1_000 < 500 {
         Record::filled(500)

@@ -1,5 +1,5 @@
-//! Tests failures of diverting. If an oversized record cannot be diverted, its batch must be refused with a message
-//! that says why. No acknowledged record may be lost.
+//! Tests failures of diverting. If an oversized record cannot be diverted, its batch must be
+//! refused with a message that says why. No acknowledged record may be lost.
 
 use serde_json::Value;
 use sizegate_test_support::{HANG_TIMEOUT, Kafka, Program, Sizegate, command, eventually};
@@ -157,7 +157,8 @@ fn an_unreachable_control_plane_listener_causes_a_retriable_error() {
     let sizegate = Sizegate::builder(&kafka.bootstrap())
         .file(file.to_str().unwrap())
         .start();
-    // After a reload adds the rule, `/readyz` lists diverting as unavailable, because the control plane cannot connect.
+    // After a reload adds the rule, `/readyz` lists diverting as unavailable, because the control
+    // plane cannot connect.
     std::fs::write(&file, format!("cluster: {{{admin}}}\n{RULE}")).unwrap();
     eventually(HANG_TIMEOUT, "diverting is listed as off", || {
         sizegate

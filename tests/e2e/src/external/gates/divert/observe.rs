@@ -1,4 +1,5 @@
-//! Tests that observe mode and `scan` predict the effect of enforcing a diverting rule, without writing to the side topic.
+//! Tests that observe mode and `scan` predict the effect of enforcing a diverting rule, without
+//! writing to the side topic.
 
 use std::time::Duration;
 

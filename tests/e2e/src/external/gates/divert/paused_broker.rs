@@ -13,7 +13,8 @@ use super::{RULE, VERSION, mixed, send, stored, topics};
 /// The node that the tests pause. It is no controller, so elections do not wait for it.
 const PAUSED: i32 = 3;
 
-/// Returns three brokers. The controller does not fence a paused one, so only the tests change a partition's leader.
+/// Returns three brokers. The controller does not fence a paused one, so only the tests change a
+/// partition's leader.
 fn cluster() -> Arc<Mutex<Kafka>> {
     static CLUSTER: SharedResource<Mutex<Kafka>> = SharedResource::for_tests(2);
     CLUSTER.get(|| {

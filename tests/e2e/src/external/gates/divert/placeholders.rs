@@ -1,5 +1,5 @@
-//! Tests `divert.placeholder`. A placeholder takes a diverted record's position, so that a batch with sequence numbers
-//! can also be diverted.
+//! Tests `divert.placeholder`. A placeholder takes a diverted record's position, so that a batch
+//! with sequence numbers can also be diverted.
 
 use serde_json::json;
 use sizegate_test_support::acl::Acl;
@@ -258,8 +258,8 @@ fn a_hidden_topic_gets_no_placeholder_and_its_side_topic_is_not_blamed() {
     Acl::named_in("Write on all topics", PLAIN_USER.0)[0].create(&kafka);
     let sizegate = live::proxy(&kafka, "1s", &rule("{}"));
     let (id, epoch) = init_producer_id(&kafka.node(1));
-    // Send no Metadata request, so that this proxy has never seen the topic. This simulates a producer that got its
-    // metadata from another sizegate replica.
+    // Send no Metadata request, so that this proxy has never seen the topic. This simulates a
+    // producer that got its metadata from another sizegate replica.
     let send = |records: Batch| {
         let parts = [Part::new(&main, records.build())];
         let mut session = live::session(sizegate.node(kafka.node_ids()[0]));

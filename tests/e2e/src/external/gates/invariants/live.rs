@@ -1,5 +1,5 @@
-//! Tests against real brokers that rules stay enforced in three situations: while partitions and ACLs change, when the
-//! broker rewrites a batch, and in transactions.
+//! Tests against real brokers that rules stay enforced in three situations: while partitions and
+//! ACLs change, when the broker rewrites a batch, and in transactions.
 
 use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,8 +24,9 @@ pub const WRITE: i8 = 4;
 pub const DESCRIBE: i8 = 8;
 pub const DESCRIBE_CONFIGS: i8 = 10;
 
-/// Starts a cluster that enforces ACLs. ANONYMOUS, on the plaintext listener, is a superuser. Producers log in as
-/// alice, and the proxy's control plane logs in as carol. Every node except the first can be paused.
+/// Starts a cluster that enforces ACLs. ANONYMOUS, on the plaintext listener, is a superuser.
+/// Producers log in as alice, and the proxy's control plane logs in as carol. Every node except the
+/// first can be paused.
 pub fn guarded(nodes: i32) -> Kafka {
     let options = KafkaOptions {
         nodes,
@@ -56,7 +57,8 @@ pub fn guarded(nodes: i32) -> Kafka {
     kafka
 }
 
-/// Starts a proxy with these rules in front of a [`guarded`] cluster. The proxy's control plane logs in as carol.
+/// Starts a proxy with these rules in front of a [`guarded`] cluster. The proxy's control plane
+/// logs in as carol.
 pub fn proxy(kafka: &Kafka, refresh: &str, rules: &str) -> Sizegate {
     let (user, password) = SCRAM_512_USER;
     Sizegate::builder(&kafka.sasl_bootstrap())
@@ -89,8 +91,9 @@ pub fn deny_describe(kafka: &Kafka, is_denied: bool) {
     }
 }
 
-/// Sends one batch above the rule's limit and one within it, and asserts that the first is never accepted. Returns
-/// `true` if the first got `MESSAGE_TOO_LARGE (10)` and the second was stored, or `false` after a retriable error.
+/// Sends one batch above the rule's limit and one within it, and asserts that the first is never
+/// accepted. Returns `true` if the first got `MESSAGE_TOO_LARGE (10)` and the second was stored, or
+/// `false` after a retriable error.
 fn holds(connection: &mut Connection, version: i16, topic: &Topic, partition: i32) -> bool {
     let sent = [Part::at(topic, partition, value(2_000))];
     let refused = connection.produce(version, -1, &sent).remove(0);
@@ -179,7 +182,8 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     };
     settle(0);
     deny_describe(&kafka, true);
-    // No client uses this topic, so only the control plane can learn of it. Five refreshes would have shown it.
+    // No client uses this topic, so only the control plane can learn of it. Five refreshes would
+    // have shown it.
     let unused = kafka.topic("unused", 1, &[]);
     let sees_unused = || sizegate.get("/api/v1/topics").1.contains(&unused.name);
     std::thread::sleep(Duration::from_secs(1));
@@ -204,8 +208,9 @@ fn a_rule_applies_to_open_connections_while_describe_is_revoked_and_restored() {
     }
 }
 
-/// Returns a batch that grows when the broker re-encodes it. Its records have no key and an empty value. Unlike in a
-/// normal client's batch, every offset delta is 0, and the first record is 2^40 ms older than the others.
+/// Returns a batch that grows when the broker re-encodes it. Its records have no key and an empty
+/// value. Unlike in a normal client's batch, every offset delta is 0, and the first record is
+/// 2^40 ms older than the others.
 fn odd(codec: Codec, records: usize) -> Bytes {
     let mut plain = Vec::new();
     for at in 0..records {
@@ -223,7 +228,8 @@ fn odd(codec: Codec, records: usize) -> Bytes {
         .build()
 }
 
-/// A topic with its own `compression.type` stores the batch as the broker re-encodes it, not as it was sent.
+/// A topic with its own `compression.type` stores the batch as the broker re-encodes it, not as it
+/// was sent.
 #[test]
 fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
     const RECORDS: usize = 702;
@@ -252,8 +258,8 @@ fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
     let stored = bytes_stored(0);
     let came = odd(Codec::None, RECORDS).len();
     assert!(stored > came + 4_000, "stored {stored} bytes, sent {came}");
-    // The largest rewritten record has 1 byte of attributes, a 6-byte timestamp delta and a 2-byte offset delta. Its
-    // key length, value length, header count and record length take 1 byte each.
+    // The largest rewritten record has 1 byte of attributes, a 6-byte timestamp delta and a 2-byte
+    // offset delta. Its key length, value length, header count and record length take 1 byte each.
     let record = 13;
     let topics = [
         (
@@ -301,7 +307,8 @@ fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
         let is_same = topic.name.ends_with("same");
         let is_gzip = topic.name.ends_with("gzip");
         let codecs: Vec<Codec> = match () {
-            // The broker stores an uncompressed batch unchanged, without renumbering its offset deltas.
+            // The broker stores an uncompressed batch unchanged, without renumbering its offset
+            // deltas.
             () if is_same => vec![Codec::None],
             () if is_gzip => vec![Codec::None, Codec::Zstd],
             () => compressed.to_vec(),
@@ -320,8 +327,9 @@ fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
     }
 }
 
-/// Brokers validate the transaction before the size, so an oversized batch of an unknown transaction gets a transaction
-/// error. sizegate must return the same error, unless the batch violates a rule.
+/// Brokers validate the transaction before the size, so an oversized batch of an unknown
+/// transaction gets a transaction error. sizegate must return the same error, unless the batch
+/// violates a rule.
 #[test]
 fn a_batch_of_an_unknown_transaction_gets_the_brokers_error_unless_a_rule_refuses_it() {
     for kafka in KAFKA_VERSIONS.map(Kafka::shared) {

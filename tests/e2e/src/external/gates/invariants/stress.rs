@@ -1,9 +1,11 @@
-//! A randomised stress test on three brokers. Topics are created, deleted and recreated, partitions are added, the
-//! control plane's permissions are revoked and restored, and brokers are paused so that they lag. Producers address
-//! topics by name and by id, on old and new connections. A record above the rule's limit must never reach a broker. A
-//! record within the limit must be accepted eventually if the client retries.
+//! A randomised stress test on three brokers. Topics are created, deleted and recreated, partitions
+//! are added, the control plane's permissions are revoked and restored, and brokers are paused so
+//! that they lag. Producers address topics by name and by id, on old and new connections. A record
+//! above the rule's limit must never reach a broker. A record within the limit must be accepted
+//! eventually if the client retries.
 //!
-//! `SIZEGATE_STRESS_SECONDS` sets the duration, which is 20 seconds by default. `make stress` runs the test for two minutes.
+//! `SIZEGATE_STRESS_SECONDS` sets the duration, which is 20 seconds by default. `make stress` runs
+//! the test for two minutes.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -35,7 +37,8 @@ const WRITERS: u64 = 6;
 /// The rule's `record_bytes`.
 const LIMIT: usize = 1_000;
 
-/// One incarnation of a topic, from its creation to its deletion. A recreated topic is a new `Life` with a new topic id.
+/// One incarnation of a topic, from its creation to its deletion. A recreated topic is a new `Life`
+/// with a new topic id.
 #[derive(Debug, Clone)]
 struct Life {
     topic: Topic,
@@ -123,7 +126,8 @@ fn a_rule_is_enforced_while_topics_partitions_and_acls_change_and_brokers_pause(
             }));
         }
         let begun = Instant::now();
-        // On a busy machine, some events may not have happened in the configured time. Run longer until they have.
+        // On a busy machine, some events may not have happened in the configured time. Run longer
+        // until they have.
         let longest = || {
             if world.counts.has_all() {
                 Duration::from_secs(seconds)
@@ -174,8 +178,8 @@ impl World {
         (0..TOPICS).map(|n| format!("{}-{n}", self.stem)).collect()
     }
 
-    /// Changes random topics until the test ends. Each step creates a topic, adds a partition to one, or deletes one.
-    /// Some deleted topics are recreated immediately.
+    /// Changes random topics until the test ends. Each step creates a topic, adds a partition to
+    /// one, or deletes one. Some deleted topics are recreated immediately.
     fn change_topics(&self, random: &mut Random) {
         while !self.is_over() {
             let name = random.try_choose(&self.names()).unwrap();
@@ -201,7 +205,8 @@ impl World {
         }
     }
 
-    /// Creates a topic without waiting for the brokers, so that they learn of it at different times.
+    /// Creates a topic without waiting for the brokers, so that they learn of it at different
+    /// times.
     fn create(&self, name: &str, partitions: i32) {
         let topic = CreatableTopic::default()
             .with_name(TopicName(text(name)))
@@ -237,8 +242,8 @@ impl World {
         add(&self.counts.deleted);
     }
 
-    /// Repeatedly hides all topics from the control plane. The duration is random, and can be shorter or longer than
-    /// the control plane's refresh interval.
+    /// Repeatedly hides all topics from the control plane. The duration is random, and can be
+    /// shorter or longer than the control plane's refresh interval.
     fn change_rights(&self) {
         let mut random = Random(3);
         while !self.is_over() {
@@ -250,7 +255,8 @@ impl World {
         }
     }
 
-    /// Repeatedly pauses node 2 or node 3. Node 1 is never paused, because it serves the test's admin requests.
+    /// Repeatedly pauses node 2 or node 3. Node 1 is never paused, because it serves the test's
+    /// admin requests.
     fn pause_brokers(&self, random: &mut Random) {
         while !self.is_over() {
             self.pause(1_500 + random.below(2_000));
@@ -282,8 +288,8 @@ impl World {
     }
 }
 
-/// Returns the decompressed records of a stored batch. Each value repeats one letter, so the longest run of equal bytes
-/// is the size of the largest value.
+/// Returns the decompressed records of a stored batch. Each value repeats one letter, so the
+/// longest run of equal bytes is the size of the largest value.
 #[allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -332,8 +338,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Sends a record above the limit to a random broker, and asserts that sizegate refuses it. The topic may have been
-    /// deleted, and the partition may not exist.
+    /// Sends a record above the limit to a random broker, and asserts that sizegate refuses it. The
+    /// topic may have been deleted, and the partition may not exist.
     fn violate(&mut self, lives: &mut Vec<Life>) {
         lives.extend(lock(&self.world.gone).iter().cloned());
         let Some(life) = self.random.try_choose(lives) else {
@@ -344,8 +350,8 @@ impl<'a> Writer<'a> {
         let version = [9, 13][self.random.below(2) as usize];
         let records = self.records(1_500);
         let response = self.send(node, version, Part::at(&life.topic, partition, records));
-        // The error must come from sizegate. An error such as `NOT_LEADER_OR_FOLLOWER (6)` would mean that a broker
-        // received the batch.
+        // The error must come from sizegate. An error such as `NOT_LEADER_OR_FOLLOWER (6)` would
+        // mean that a broker received the batch.
         let text = response.1.as_deref().unwrap_or_default();
         assert!(
             matches!(response.0, 3 | 10 | 100) && text.starts_with("sizegate"),
@@ -357,7 +363,8 @@ impl<'a> Writer<'a> {
         });
     }
 
-    /// Sends a record within the limit. Like a real client, it refreshes its metadata and retries after a retriable error.
+    /// Sends a record within the limit. Like a real client, it refreshes its metadata and retries
+    /// after a retriable error.
     fn comply(&mut self, life: &Life) {
         let partition = self.random.below(life.partitions as u64) as i32;
         let version = [9, 13][self.random.below(2) as usize];
@@ -419,14 +426,15 @@ impl<'a> Writer<'a> {
         (response.code, response.text)
     }
 
-    /// Returns a connection to a node. Nine times out of ten, it reuses the existing connection if there is one.
-    /// Otherwise it opens a new one.
+    /// Returns a connection to a node. Nine times out of ten, it reuses the existing connection if
+    /// there is one. Otherwise it opens a new one.
     fn take(&mut self, node: i32) -> Connection {
         let kept = self.kept.remove(&node).filter(|_| !self.random.one_in(10));
         kept.unwrap_or_else(|| live::session(self.world.sizegate.node(node)))
     }
 
-    /// Returns a batch with one value of `bytes` bytes. Each batch has a new timestamp, so it is not treated as a resend.
+    /// Returns a batch with one value of `bytes` bytes. Each batch has a new timestamp, so it is
+    /// not treated as a resend.
     fn records(&mut self, bytes: usize) -> Bytes {
         self.sent += 1;
         let codec = [Codec::None, Codec::Gzip][self.random.below(2) as usize];

@@ -1,5 +1,5 @@
-//! Tests that `divert list` and `divert redrive` limit their read rate, and read only the part of the origin topic that
-//! can contain redriven records.
+//! Tests that `divert list` and `divert redrive` limit their read rate, and read only the part of
+//! the origin topic that can contain redriven records.
 
 use std::time::Instant;
 
@@ -12,8 +12,8 @@ fn records_before_the_copy_and_other_partitions_are_not_read() {
     let topics = Topics::new(&[]);
     let direct = kafka().bootstrap();
     let time = now_ms();
-    // This batch decompresses to 300 MB, which the broker accepts but the commands refuse. A command therefore fails if
-    // it reads this batch, which shows the test what was read.
+    // This batch decompresses to 300 MB, which the broker accepts but the commands refuse. A
+    // command therefore fails if it reads this batch, which shows the test what was read.
     let unreadable = |timestamp_ms| {
         let records = batch(vec![Record::filled(1_000_000); 300]);
         records

@@ -1,4 +1,5 @@
-//! Tests that the `divert` commands can read the diverted copies and redriven records written by earlier releases.
+//! Tests that the `divert` commands can read the diverted copies and redriven records written by
+//! earlier releases.
 
 use std::time::UNIX_EPOCH;
 
@@ -22,7 +23,8 @@ fn batches(mut log: &[u8]) -> Vec<Vec<u8>> {
 fn load(file: &str, topic: &Topic, partition: i32) {
     let fixture = std::fs::read(programs::repo().join("tests/data/diverted").join(file)).unwrap();
     for mut stored in batches(&fixture) {
-        // Reset the offset, producer id, epoch and sequence number, which are valid only in the cluster that stored the batch.
+        // Reset the offset, producer id, epoch and sequence number, which are valid only in the
+        // cluster that stored the batch.
         stored[..8].fill(0);
         stored[43..57].fill(0xff);
         let crc = crc32c::crc32c(&stored[21..]);

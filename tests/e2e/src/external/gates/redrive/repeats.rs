@@ -1,4 +1,5 @@
-//! Tests that a record is redriven only once, even if its producer's retries diverted it several times.
+//! Tests that a record is redriven only once, even if its producer's retries diverted it several
+//! times.
 
 use std::process::Command;
 use std::time::Duration;
@@ -40,7 +41,8 @@ fn a_record_that_librdkafka_retried_during_an_outage_returns_once() {
         patience,
         "the broker returns NOT_ENOUGH_REPLICAS (19)",
         || {
-            // The broker continues to accept these probe records until it notices that the follower is down.
+            // The broker continues to accept these probe records until it notices that the follower
+            // is down.
             let part = Part::new(&main, batch([Record::value("probe")]).build());
             (Connection::open(kafka.node(1)).produce(9, -1, &[part])[0].code == 19).then_some(())
         },

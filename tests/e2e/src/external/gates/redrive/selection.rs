@@ -9,8 +9,8 @@ use super::{HIGH, KEPT, LOW, TIME, Topics, kafka, large, send, with_trailer};
 
 const ODD_CLIENT: &str = "-it's $(an)  app";
 
-/// Puts three copies into the side topic, with timestamps one millisecond apart. Their senders are the client `app`,
-/// the client [`ODD_CLIENT`] and the principal `alice`.
+/// Puts three copies into the side topic, with timestamps one millisecond apart. Their senders are
+/// the client `app`, the client [`ODD_CLIENT`] and the principal `alice`.
 fn three_senders() -> Topics {
     let topics = Topics::new(&[]);
     let proxy = topics.proxy();

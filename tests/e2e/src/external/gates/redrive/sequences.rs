@@ -1,5 +1,5 @@
-//! Tests two cases of redriving. Identical records from an idempotent producer must all be redriven if their sequence
-//! numbers differ. A copy with an old event time must be retained and redriven.
+//! Tests two cases of redriving. Identical records from an idempotent producer must all be redriven
+//! if their sequence numbers differ. A copy with an old event time must be retained and redriven.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use super::{HIGH, LOW, Topics, kafka, large, now_ms, send};
 
 const WEEK_MS: i64 = 7 * 24 * 3_600_000;
 
-/// Creates an origin topic and a side topic, both with a retention of seven days. The side topic uses `LogAppendTime`,
-/// as the guide recommends, and also gets the settings in `side`.
+/// Creates an origin topic and a side topic, both with a retention of seven days. The side topic
+/// uses `LogAppendTime`, as the guide recommends, and also gets the settings in `side`.
 fn with_append_time(side: &[(&str, &str)]) -> Topics {
     let week = ("retention.ms", "604800000");
     let append_time = ("message.timestamp.type", "LogAppendTime");
@@ -51,7 +51,8 @@ fn equal_records_with_different_sequence_numbers_all_return_and_their_retries_do
 
 #[test]
 fn a_record_with_an_old_event_time_returns_without_flags_after_its_origin_has_deleted_a_segment() {
-    // With `zstd`, the broker recompresses the copy and rebuilds its batch. The producer's timestamp must be preserved even then.
+    // With `zstd`, the broker recompresses the copy and rebuilds its batch. The producer's
+    // timestamp must be preserved even then.
     for compression in ["producer", "zstd"] {
         let topics = with_append_time(&[("compression.type", compression)]);
         let broker = kafka().bootstrap();

@@ -1,5 +1,6 @@
-//! Tests copies that may already have been redriven. If retention or topic deletion may have removed the redriven
-//! record, `redrive` cannot rule out a duplicate, so it sends the copy only on request.
+//! Tests copies that may already have been redriven. If retention or topic deletion may have
+//! removed the redriven record, `redrive` cannot rule out a duplicate, so it sends the copy only on
+//! request.
 
 use sizegate_test_support::{Record, admin};
 

@@ -8,7 +8,8 @@ use crate::governed::{MAX, families, is_refused, set};
 
 const BURST_RECORDS: usize = 1_000;
 
-/// Requests a low limit, sets the largest one that the refusal advises, and sends a burst with librdkafka's default settings.
+/// Requests a low limit, sets the largest one that the refusal advises, and sends a burst with
+/// librdkafka's default settings.
 fn follow_advice(kafka: &Kafka, sizegate: &Sizegate, topic: &str, bytes: &str, field: &str) {
     let mut connection = Connection::open(sizegate.bootstrap());
     let told = set(&mut connection, topic, &[(0, MAX, Some(bytes))]);

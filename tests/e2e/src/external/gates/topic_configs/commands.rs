@@ -5,8 +5,8 @@ use sizegate_test_support::{KAFKA_VERSIONS, Kafka, LATEST_KAFKA, unique};
 use super::{Pair, file, sizegate};
 use crate::governed::{MAX, RULE, families};
 
-/// Parses the JSON at the start of a command's output, and ignores the rest. If the cluster was slow, the rest is a
-/// notice from standard error.
+/// Parses the JSON at the start of a command's output, and ignores the rest. If the cluster was
+/// slow, the rest is a notice from standard error.
 fn json_in(said: &str) -> serde_json::Value {
     let mut values = serde_json::Deserializer::from_str(said).into_iter();
     let first = values.next().and_then(Result::ok);

@@ -27,7 +27,8 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             ),
         ],
     );
-    // Setting the member's limit one byte too low is refused. A segment size that is too small is also refused.
+    // Setting the member's limit one byte too low is refused. A segment size that is too small is
+    // also refused.
     let told = set(c, &dlt, &[(0, MAX, Some("1065535"))]);
     is_refused(
         &told,
@@ -61,8 +62,8 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
             "value=gzip source=family",
         ],
     );
-    // The changes succeed in the advised order. To raise the limits, start with the member. To lower them, start with
-    // the main topic.
+    // The changes succeed in the advised order. To raise the limits, start with the member. To
+    // lower them, start with the main topic.
     for (topic, bytes) in [
         (&dlt, "2065536"),
         (&main, "2000000"),
@@ -71,8 +72,8 @@ fn a_change_that_would_open_a_gap_in_a_family_says_what_to_change_first() {
     ] {
         let told = set(c, topic, &[(0, MAX, Some(bytes))]);
         assert_eq!(told.0, 0, "{topic} {bytes}: {told:?}");
-        // Wait for the broker, because the gate checks the next change against the values that the broker reports. A
-        // busy broker can lag for longer than sizegate waits.
+        // Wait for the broker, because the gate checks the next change against the values that the
+        // broker reports. A busy broker can lag for longer than sizegate waits.
         becomes(kafka, topic, MAX, bytes);
     }
     for topic in [&main, &dlt] {

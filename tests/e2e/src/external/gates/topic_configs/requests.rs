@@ -40,7 +40,8 @@ fn pipelined_create_topics_requests_are_answered_in_order_despite_refusals() {
     }
 }
 
-/// Returns a request frame with this API key, version and body. Its header has no client id and no tagged fields.
+/// Returns a request frame with this API key, version and body. Its header has no client id and no
+/// tagged fields.
 fn raw(key: u8, version: u8, body: &[u8]) -> Vec<u8> {
     let mut request = vec![0, key, 0, version, 0, 0, 0, 7, 0xff, 0xff];
     request.extend_from_slice(body);
@@ -76,8 +77,8 @@ fn hostile_requests_close_their_own_connection_and_nothing_else() {
             &frame[..frame.len().min(40)]
         );
     }
-    // This request is well formed, but all of its 5,000 topics violate the rule. The response must have a bounded size,
-    // and the refusals must not flood the log.
+    // This request is well formed, but all of its 5,000 topics violate the rule. The response must
+    // have a bounded size, and the refusals must not flood the log.
     let names: Vec<String> = (0..5_000).map(|at| format!("gov-{at}")).collect();
     let configs: Configs<'_> = &[(MAX, Some("1"))];
     let topics: Vec<(&str, Configs<'_>)> =
@@ -123,7 +124,8 @@ fn config_requests_are_forwarded_unchecked_if_no_rule_restricts_configs() {
     assert_eq!(sizegate.metrics().sum("config_requests_total", &[]), 0.0);
 }
 
-/// sarama 1.61 sends such a request: `AlterConfigs` in version 2, without the tagged fields of its configs.
+/// sarama 1.61 sends such a request: `AlterConfigs` in version 2, without the tagged fields of its
+/// configs.
 #[test]
 fn a_malformed_alter_configs_request_closes_the_connection_as_at_the_broker() {
     let kafka = Kafka::shared(LATEST_KAFKA);

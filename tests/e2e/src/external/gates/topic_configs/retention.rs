@@ -8,8 +8,8 @@ use sizegate_test_support::{
 use super::{file, replace, value};
 use crate::governed::{create, set};
 
-/// Offloaded objects are kept for 16 days by default. A topic's `retention.ms` plus its `segment.ms` plus a one-day
-/// margin must not exceed that.
+/// Offloaded objects are kept for 16 days by default. A topic's `retention.ms` plus its
+/// `segment.ms` plus a one-day margin must not exceed that.
 #[test]
 fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     let kafka = Kafka::shared(LATEST_KAFKA);
@@ -97,7 +97,8 @@ fn a_topic_does_not_keep_tickets_for_longer_than_their_objects_are_kept() {
     let (told, said) = set(&mut connection, &other, &[(0, "retention.ms", Some("-1"))]);
     assert_eq!(told, 0, "{said}");
 
-    // The same check applies to AlterConfigs, which replaces all overrides. A new topic has no tickets that could expire.
+    // The same check applies to AlterConfigs, which replaces all overrides. A new topic has no
+    // tickets that could expire.
     let long = days(20);
     let (told, said) = replace(&mut connection, 1, &own, &[("retention.ms", Some(&long))]);
     assert_eq!(told, 44, "{said}");

@@ -1,4 +1,5 @@
-//! Tests the rollout guide's query for producers that bypass sizegate, with the JMX exporter on a real broker.
+//! Tests the rollout guide's query for producers that bypass sizegate, with the JMX exporter on a
+//! real broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

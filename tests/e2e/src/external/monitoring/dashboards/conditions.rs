@@ -1,5 +1,5 @@
-//! Tests that an alert for a condition ignores a short disturbance and fires for a lasting one, however the disturbance, the
-//! scrapes and the evaluations are timed.
+//! Tests that an alert for a condition ignores a short disturbance and fires for a lasting one,
+//! however the disturbance, the scrapes and the evaluations are timed.
 
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -35,7 +35,8 @@ const fn steady(duration: u32) -> Trouble {
     }
 }
 
-/// Writes a rule file with one of the shipped alerts, because evaluating all of them takes many times as long.
+/// Writes a rule file with one of the shipped alerts, because evaluating all of them takes many
+/// times as long.
 fn rule_file(alert: &str) -> NamedTempFile {
     let rules = std::fs::read_to_string(deploy("prometheus/alerts.yml")).unwrap();
     let (_, rest) = rules.split_once(&format!("- alert: {alert}\n")).unwrap();
@@ -46,10 +47,12 @@ fn rule_file(alert: &str) -> NamedTempFile {
     file
 }
 
-/// Asserts whether an alert ever fires if Prometheus scrapes and evaluates every `interval` seconds.
+/// Asserts whether an alert ever fires if Prometheus scrapes and evaluates every `interval`
+/// seconds.
 #[track_caller]
 fn assert_fires((alert, counter): Condition, trouble: Trouble, interval: u32, fires: bool) {
-    // The scrapes either coincide with the evaluations or, as usual, do not. The trouble begins at any time between two scrapes.
+    // The scrapes either coincide with the evaluations or, as usual, do not. The trouble begins at
+    // any time between two scrapes.
     let timings = [0, STEP].into_iter().flat_map(|scrape_delay| {
         [1, interval / 2, interval - 1].map(|delay| (scrape_delay, START + scrape_delay + delay))
     });

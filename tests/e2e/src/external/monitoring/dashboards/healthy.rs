@@ -1,4 +1,5 @@
-//! Tests that ordinary traffic under the manual's configuration raises no alert, counter or finding.
+//! Tests that ordinary traffic under the manual's configuration raises no alert, counter or
+//! finding.
 
 use std::path::Path;
 
@@ -41,7 +42,8 @@ fn bursts() -> String {
             )
         }))
     };
-    // A producer learns the partitions from these records first. librdkafka would otherwise send partial batches while it does.
+    // A producer learns the partitions from these records first. librdkafka would otherwise send
+    // partial batches while it does.
     let first = TOPICS.map(|topic| format!("{topic} 0  first\n")).concat();
     format!("{first}\n{}", TOPICS.map(burst).concat())
 }
@@ -49,7 +51,8 @@ fn bursts() -> String {
 /// Sends the bursts with both clients, with and without zstd.
 fn send(sizegate: &Sizegate, file: &Path) {
     for codec in ["none", "zstd"] {
-        // librdkafka's batches end at their default size or at the final flush, however slow the machine is.
+        // librdkafka's batches end at their default size or at the final flush, however slow the
+        // machine is.
         let librdkafka = Program::python("backlog.py").arg("p.linger.ms", 60_000);
         for program in [librdkafka, Program::java("Backlog", LATEST_KAFKA)] {
             let output = program
@@ -84,7 +87,8 @@ impl Prometheus {
         });
     }
 
-    /// Waits until every alert has been evaluated twice, because an evaluation in progress may have started too early.
+    /// Waits until every alert has been evaluated twice, because an evaluation in progress may have
+    /// started too early.
     fn wait_for_evaluation(&self) {
         for _ in 0..2 {
             let earlier = self.rules("alert");
@@ -135,7 +139,8 @@ fn bursts_of_default_producers_raise_no_alert_or_finding_and_no_share_above_a_li
     prometheus.wait_for_evaluation();
     for topic in TOPICS {
         assert_eq!(kafka.latest_offset(topic, 0), 8 * (RECORDS as i64 + 1));
-        // librdkafka fills a batch to 1,000,000 bytes, so each of its two uncompressed bursts has at least three full ones.
+        // librdkafka fills a batch to 1,000,000 bytes, so each of its two uncompressed bursts has
+        // at least three full ones.
         let stored = batches(&fetch_stored(&kafka.bootstrap(), topic, 0, 40 << 20));
         let full = stored
             .iter()

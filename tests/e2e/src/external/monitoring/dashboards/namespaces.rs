@@ -1,4 +1,5 @@
-//! Tests that every alert keeps the `namespace` of its series, and that the recorded series have none.
+//! Tests that every alert keeps the `namespace` of its series, and that the recorded series have
+//! none.
 
 use serde_json::{Value, json};
 
@@ -6,7 +7,8 @@ use super::{alert_names, assert_promtool_passes, deploy};
 
 const RISING: &str = "0+60x70";
 
-/// The series of an installation in which every alert fires. `up` is the only one without the prefix `sizegate_`.
+/// The series of an installation in which every alert fires. `up` is the only one without the
+/// prefix `sizegate_`.
 const TROUBLE: [(&str, &str, &str); 30] = [
     ("up", "", "0x70"),
     ("control_plane_up", "", "0x70"),
@@ -99,7 +101,8 @@ fn every_alert_fires_once_without_a_namespace_and_once_for_each_namespace_in_tro
             .iter()
             .flat_map(|namespace| TROUBLE.map(|it| series(namespace, it))),
     );
-    // This installation has a topic of the same name, whose traffic would hide the others' share of refusals.
+    // This installation has a topic of the same name, whose traffic would hide the others' share of
+    // refusals.
     input.push(series(
         "healthy",
         (

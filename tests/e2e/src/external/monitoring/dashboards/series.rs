@@ -1,10 +1,12 @@
-//! Uses `promtool` to test the panels' values on synthetic series. These cover restarts, a topic's first event and family limits.
+//! Uses `promtool` to test the panels' values on synthetic series. These cover restarts, a topic's
+//! first event and family limits.
 
 use serde_json::json;
 
 use super::{DASHBOARDS, assert_promtool_passes, queries_over};
 
-/// Asserts the samples of a panel's first query at `minute`. The range is an hour, and each series has one value per minute.
+/// Asserts the samples of a panel's first query at `minute`. The range is an hour, and each series
+/// has one value per minute.
 #[track_caller]
 fn assert_shows(panel: &str, minute: u32, series: &[(&str, &str)], expected: &[(&str, f64)]) {
     let mut all = DASHBOARDS

@@ -1,6 +1,6 @@
-//! Runs a proxy and provokes every problem that the dashboards show: refused, observed and near-limit batches, broker
-//! refusals, retry loops, malformed and oversized requests, lingering records, stuck consumers, misaligned families, bad
-//! configuration and claim check failures.
+//! Runs a proxy and provokes every problem that the dashboards show: refused, observed and
+//! near-limit batches, broker refusals, retry loops, malformed and oversized requests, lingering
+//! records, stuck consumers, misaligned families, bad configuration and claim check failures.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ const TOPIC_LIMIT: &str = "2097152";
 /// A Produce version that identifies topics by name and returns error messages.
 const PRODUCE: i16 = 9;
 
-/// The value for "no timestamp". An old timestamp would let retention delete the batch. A current timestamp would make the batch
-/// appear to have lingered if building it takes long.
+/// The value for "no timestamp". An old timestamp would let retention delete the batch. A current
+/// timestamp would make the batch appear to have lingered if building it takes long.
 const NO_TIME: i64 = -1;
 
 /// A proxy with problematic traffic. Each call of [`Trouble::make`] sends another round.
@@ -41,10 +41,12 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// Starts a proxy in front of `kafka`, and creates its topics. `orders` has enforced rules, its dead-letter topic has a
-    /// smaller limit, and `invoices` is only observed. Leaves the configuration file invalid, so that reloads fail.
+    /// Starts a proxy in front of `kafka`, and creates its topics. `orders` has enforced rules, its
+    /// dead-letter topic has a smaller limit, and `invoices` is only observed. Leaves the
+    /// configuration file invalid, so that reloads fail.
     pub fn start(kafka: &Kafka) -> Self {
-        // This topic stores records uncompressed, so a batch that is small on the wire can be too large for the broker.
+        // This topic stores records uncompressed, so a batch that is small on the wire can be too
+        // large for the broker.
         let orders = kafka.create_topic(
             "orders",
             1,
@@ -95,7 +97,8 @@ impl Trouble {
         trouble
     }
 
-    /// Starts a producer whose large records linger for a second each. It keeps sending for the whole run.
+    /// Starts a producer whose large records linger for a second each. It keeps sending for the
+    /// whole run.
     fn linger(&self) -> Running {
         Program::java("TimedLoad", VERSION)
             .arg("bootstrap", self.sizegate.bootstrap())
@@ -125,7 +128,8 @@ impl Trouble {
             .as_ref()
             .expect("the lingering producer was started");
         assert!(lingering.is_running(), "{}", lingering.output_tail());
-        // A busy machine can delay all of a producer's records equally, which hides the lingering. Retry with a new producer.
+        // A busy machine can delay all of a producer's records equally, which hides the lingering.
+        // Retry with a new producer.
         if self.round.is_multiple_of(50)
             && self.sizegate.metrics().sum("linger_suspects_total", &[]) == 0.0
         {
@@ -138,14 +142,15 @@ impl Trouble {
         self.raise_a_limit();
         self.claims.run_round(&self.sizegate, self.round);
         for _ in 0..2 {
-            // The fetch limit is below the first batch's size. The broker returns that batch anyway, and the
-            // offset never advances.
+            // The fetch limit is below the first batch's size. The broker returns that batch
+            // anyway, and the offset never advances.
             admin::fetch_stored(&self.sizegate.bootstrap(), &self.orders.name, 0, 1_000);
         }
         std::thread::sleep(Duration::from_millis(300));
     }
 
-    /// Tries to raise `max.message.bytes` above the rule's maximum, and expects POLICY_VIOLATION (44).
+    /// Tries to raise `max.message.bytes` above the rule's maximum, and expects POLICY_VIOLATION
+    /// (44).
     fn raise_a_limit(&self) {
         let config = AlterableConfig::default()
             .with_name(text("max.message.bytes"))

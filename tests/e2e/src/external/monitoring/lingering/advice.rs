@@ -1,4 +1,5 @@
-//! Follows each remedy for lingering records with a real producer that has a backlog of small records.
+//! Follows each remedy for lingering records with a real producer that has a backlog of small
+//! records.
 
 use sizegate_test_support::guide::Guide;
 

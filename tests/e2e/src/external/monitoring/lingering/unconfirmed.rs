@@ -1,4 +1,5 @@
-//! Tests that the inputs of KAFKA-21068 are listed as unconfirmed, and raise no counter or log line.
+//! Tests that the inputs of KAFKA-21068 are listed as unconfirmed, and raise no counter or log
+//! line.
 
 use serde_json::Value;
 

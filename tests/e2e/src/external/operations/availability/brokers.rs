@@ -1,4 +1,5 @@
-//! Tests how sizegate handles a broker that hangs, disappears, has no port on the proxy, or belongs to another cluster.
+//! Tests how sizegate handles a broker that hangs, disappears, has no port on the proxy, or belongs
+//! to another cluster.
 
 use std::net::TcpListener;
 use std::time::Duration;

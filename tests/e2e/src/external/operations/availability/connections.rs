@@ -1,4 +1,5 @@
-//! Tests that a producer with acks=0 notices a closed connection as quickly through sizegate as on a direct connection.
+//! Tests that a producer with acks=0 notices a closed connection as quickly through sizegate as on
+//! a direct connection.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -8,8 +9,9 @@ use sizegate_test_support::{
     Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, batch, batch_of_bytes,
 };
 
-/// Sends an oversized record with acks=0. Then keeps writing small records and never reads from the socket, as kafka-go does.
-/// Returns the number of small records that were written without an error.
+/// Sends an oversized record with acks=0. Then keeps writing small records and never reads from the
+/// socket, as kafka-go does. Returns the number of small records that were written without an
+/// error.
 fn written_after_refusal(address: &str, oversized: &Part) -> usize {
     let mut connection = Connection::open(address);
     connection.api_versions("raw", "1");

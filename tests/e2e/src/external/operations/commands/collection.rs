@@ -114,7 +114,8 @@ fn no_referenced_object_is_moved_while_leaders_change_and_connections_are_limite
         1,
     );
 
-    // Objects are aged between two sends, so that each run starts just after the latest tickets were written.
+    // Objects are aged between two sends, so that each run starts just after the latest tickets
+    // were written.
     let sending = RwLock::new(());
     let reports = std::thread::scope(|threads| {
         let collector = threads.spawn(|| {

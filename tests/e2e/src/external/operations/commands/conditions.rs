@@ -1,7 +1,8 @@
-//! Runs every command that contacts a cluster, a store or a proxy, first with healthy peers and then under an adverse condition.
+//! Runs every command that contacts a cluster, a store or a proxy, first with healthy peers and
+//! then under an adverse condition.
 //!
-//! A slow peer must not change the result. With a failing peer, a command must either give the same result or name what it could
-//! not read. No object may be deleted.
+//! A slow peer must not change the result. With a failing peer, a command must either give the same
+//! result or name what it could not read. No object may be deleted.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -95,7 +96,8 @@ fn filled() -> Site {
     site
 }
 
-/// Removes the parts of an output that differ between runs: numbers, ids, whitespace and the notice about a slow broker.
+/// Removes the parts of an output that differ between runs: numbers, ids, whitespace and the notice
+/// about a slow broker.
 fn stable(output: &Output) -> (i32, String) {
     static VARIABLE: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"sizegate: waiting for .*|\b[0-9a-f]{4,}\b|\d|\s").unwrap());
@@ -105,8 +107,9 @@ fn stable(output: &Output) -> (i32, String) {
     )
 }
 
-/// Runs every row before and after `impose` creates the condition. `incomplete` is a pattern for the words with which a command
-/// names what it could not read. It is `None` if the peer is only slow.
+/// Runs every row before and after `impose` creates the condition. `incomplete` is a pattern for
+/// the words with which a command names what it could not read. It is `None` if the peer is only
+/// slow.
 fn check(impose: impl FnOnce(&mut Site), incomplete: Option<&str>) {
     let mut site = filled();
     let objects = |site: &Site| {
@@ -116,7 +119,8 @@ fn check(impose: impl FnOnce(&mut Site), incomplete: Option<&str>) {
         )
     };
     let stored = objects(&site);
-    // With a failing peer, the commands run concurrently, because they mostly wait. A slow peer gets them one at a time.
+    // With a failing peer, the commands run concurrently, because they mostly wait. A slow peer
+    // gets them one at a time.
     let run = |site: &Site, rows: &[Row], concurrency: usize| {
         let groups = rows
             .chunks(concurrency)

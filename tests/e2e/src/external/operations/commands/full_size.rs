@@ -1,4 +1,5 @@
-//! Tests the commands with inputs that take minutes under a quota or over a slow link, with MinIO as the store.
+//! Tests the commands with inputs that take minutes under a quota or over a slow link, with MinIO
+//! as the store.
 
 use std::time::{Duration, SystemTime};
 

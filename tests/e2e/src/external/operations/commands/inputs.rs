@@ -1,4 +1,5 @@
-//! Tests the commands against the limits on their concurrency: quotas, memory, file descriptors and round trips.
+//! Tests the commands against the limits on their concurrency: quotas, memory, file descriptors and
+//! round trips.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -42,7 +43,8 @@ fn a_throttled_redrive_that_is_killed_and_repeated_stores_at_most_one_record_twi
     first.wait().unwrap();
     assert!(site.records_in(&logs, 12) < 48);
     site.run(REDRIVE).assert(0, "");
-    // Wait for the quota's window, within which the broker resumes reading the throttled connection.
+    // Wait for the quota's window, within which the broker resumes reading the throttled
+    // connection.
     std::thread::sleep(Duration::from_secs(11));
     let stored = site.records_in(&logs, 12);
     assert!((48..=49).contains(&stored), "{stored}");
@@ -113,7 +115,8 @@ fn records_that_arrive_with_a_throttle_time_are_downloaded_once() {
     assert!((2_000_000..2_400_000).contains(&bytes), "{bytes}");
 }
 
-/// Relays to a broker with a delay, and stores the largest number of sequential round trips in `trips`.
+/// Relays to a broker with a delay, and stores the largest number of sequential round trips in
+/// `trips`.
 fn count_trips(broker: String, trips: Arc<AtomicUsize>) -> SocketAddr {
     tcp::listen(move |client| {
         let depth = AtomicUsize::new(0);

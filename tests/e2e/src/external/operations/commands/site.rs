@@ -1,4 +1,5 @@
-//! Provides a broker and a store of a test's own, which the commands reach through links that can be made slow.
+//! Provides a broker and a store of a test's own, which the commands reach through links that can
+//! be made slow.
 
 use std::fs;
 use std::path::PathBuf;
@@ -182,7 +183,8 @@ impl Site {
         );
     }
 
-    /// Hides the objects until a consumer of the first partition of `scans` has moved `count` tickets to the fallback topic.
+    /// Hides the objects until a consumer of the first partition of `scans` has moved `count`
+    /// tickets to the fallback topic.
     pub fn lose_and_restore(&self, count: i64) {
         let keys = self.bucket.objects().into_iter().map(|object| object.key);
         let days = std::collections::BTreeSet::from_iter(
@@ -237,7 +239,8 @@ impl Site {
         );
     }
 
-    /// Starts a command after a shell statement, such as `ulimit`. `PROXY` stands for the proxy's URL.
+    /// Starts a command after a shell statement, such as `ulimit`. `PROXY` stands for the proxy's
+    /// URL.
     pub fn spawn_after(&self, statement: &str, command: &str) -> Child {
         self.taps.next_command();
         let mut shell = Command::new("bash");

@@ -1,4 +1,5 @@
-//! Tests which certificate sizegate presents to a real broker, and which broker certificates sizegate accepts.
+//! Tests which certificate sizegate presents to a real broker, and which broker certificates
+//! sizegate accepts.
 
 use std::sync::OnceLock;
 
@@ -12,8 +13,8 @@ use sizegate_test_support::{
 use super::{MAKE_CERTIFICATES, MAKE_VERSION_1};
 use crate::inputs::{Folder, advised_commands, assert_has};
 
-/// Returns a broker whose TLS listener requires client certificates and whose SASL sessions last two seconds. One test
-/// replaces the certificate of the broker's SASL_SSL listener.
+/// Returns a broker whose TLS listener requires client certificates and whose SASL sessions last
+/// two seconds. One test replaces the certificate of the broker's SASL_SSL listener.
 pub fn broker() -> &'static Kafka {
     static BROKER: OnceLock<Kafka> = OnceLock::new();
     BROKER.get_or_init(|| {
@@ -106,7 +107,8 @@ fn the_control_planes_certificate_is_never_presented_for_clients() {
     );
     assert_eq!(check_cluster(&folder, &yaml(&tls)).code, 2);
 
-    // By contrast, a certificate in `cluster.tls` is presented for clients, so the broker admits an anonymous client.
+    // By contrast, a certificate in `cluster.tls` is presented for clients, so the broker admits an
+    // anonymous client.
     let shared = format!("tls: {{{}, {}}}", ca(kafka), identity(kafka, "client"));
     let proxy = Sizegate::builder(&kafka.tls_bootstrap())
         .cluster(&shared)

@@ -1,4 +1,5 @@
-//! Tests secret files that are rotated while the proxy runs, and secret files that are saved with stray bytes.
+//! Tests secret files that are rotated while the proxy runs, and secret files that are saved with
+//! stray bytes.
 
 use std::os::unix::fs::symlink;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::inputs::Folder;
 
 const ITERATIONS: u32 = 4096;
 
-/// Creates a SCRAM-SHA-256 user, or changes its password. The broker ends this user's sessions after two seconds.
+/// Creates a SCRAM-SHA-256 user, or changes its password. The broker ends this user's sessions
+/// after two seconds.
 fn set_password(user: &str, password: &str) {
     let mut salted = [0; 32];
     pbkdf2::pbkdf2_hmac::<Sha256>(password.as_bytes(), b"salt", ITERATIONS, &mut salted);
@@ -74,7 +76,8 @@ fn a_rotated_password_file_is_applied_without_a_restart() {
 
 #[test]
 fn a_password_that_stops_working_is_logged_once_while_the_open_connection_continues() {
-    // The first bootstrap server is the broker's own address, and the second is another name for it.
+    // The first bootstrap server is the broker's own address, and the second is another name for
+    // it.
     let own = broker().sasl_bootstrap();
     let (host, port) = own.split_once(':').unwrap();
     let alias = if host == "localhost" {

@@ -1,4 +1,5 @@
-//! Tests that `check` rejects the same configurations as `run`, with the same messages, and changes nothing.
+//! Tests that `check` rejects the same configurations as `run`, with the same messages, and changes
+//! nothing.
 
 use super::MAKE_CERTIFICATES;
 use crate::inputs::startable::claim_check;

@@ -18,7 +18,8 @@ pub fn ordinary(codec: Codec, bytes: usize) -> Bytes {
     make::batch(codec, &records.collect::<Vec<_>>()).into()
 }
 
-/// Returns valid batches of up to 1 MiB, in every codec. Each expands to at most 4.5 MiB or 16 times its size, whichever is more.
+/// Returns valid batches of up to 1 MiB, in every codec. Each expands to at most 4.5 MiB or 16
+/// times its size, whichever is more.
 pub fn valid() -> Vec<Bytes> {
     let random: Vec<_> = (0..16)
         .map(|seed| value(random_bytes(seed, 60_000)))
@@ -34,7 +35,8 @@ pub fn valid() -> Vec<Bytes> {
     batches.chain(unusual).collect()
 }
 
-/// Returns valid batches with a very high compression ratio. sizegate decodes them on the same thread as decompression bombs.
+/// Returns valid batches with a very high compression ratio. sizegate decodes them on the same
+/// thread as decompression bombs.
 pub fn expanding() -> Vec<Bytes> {
     vec![zstd_window(23, 12), raw_snappy()]
 }
@@ -72,8 +74,8 @@ fn raw_snappy() -> Bytes {
     batch_of(Codec::Snappy, &make::snappy_raw(&plain), count).into()
 }
 
-/// Returns a batch with `bytes` of empty records and one oversized record. The oversized record comes last, and makes sizegate
-/// refuse the batch so that it never reaches the broker.
+/// Returns a batch with `bytes` of empty records and one oversized record. The oversized record
+/// comes last, and makes sizegate refuse the batch so that it never reaches the broker.
 pub fn empty_records(bytes: usize) -> Bytes {
     let empty = encode(&value(""), 0);
     let count = bytes / empty.len();

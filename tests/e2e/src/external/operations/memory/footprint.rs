@@ -1,4 +1,5 @@
-//! Measures the memory of a process that the kernel cannot reclaim when its container reaches the limit.
+//! Measures the memory of a process that the kernel cannot reclaim when its container reaches the
+//! limit.
 
 use std::collections::HashMap;
 use std::fs;
@@ -54,7 +55,8 @@ impl Footprint {
     }
 }
 
-/// Returns the number of unread bytes in another process's pipe, without consuming them. Returns `None` if the pipe is closed.
+/// Returns the number of unread bytes in another process's pipe, without consuming them. Returns
+/// `None` if the pipe is closed.
 fn unread_bytes(descriptor: &Path) -> Option<usize> {
     let flags = rustix::pipe::PipeFlags::NONBLOCK.bits().cast_signed();
     let pipe = fs::File::options()

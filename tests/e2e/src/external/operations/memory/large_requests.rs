@@ -1,5 +1,5 @@
-//! Tests requests that exceed the memory limit or the broker's request limit. sizegate must deliver them, unless it has to read
-//! records that do not fit in memory.
+//! Tests requests that exceed the memory limit or the broker's request limit. sizegate must deliver
+//! them, unless it has to read records that do not fit in memory.
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
@@ -15,7 +15,8 @@ fn sidecar(kafka: &Kafka, yaml: &str) -> Sizegate {
     Sizegate::start(kafka, &format!("memory: {{limit: 64MiB}}\n{yaml}"))
 }
 
-/// Sends one record to each partition with the Java producer, in one request, and checks that each is stored once.
+/// Sends one record to each partition with the Java producer, in one request, and checks that each
+/// is stored once.
 fn assert_java_delivers(kafka: &Kafka, proxy: &Sizegate, partitions: usize, value_bytes: &str) {
     let topic = kafka.topic("spread", partitions as i32, &[]);
     let producer = Program::java("SendSizes", LATEST_KAFKA)
@@ -128,8 +129,8 @@ fn the_parts_of_a_request_are_judged_one_by_one_and_keep_their_place_in_the_pipe
     }
     assert_eq!(kafka.latest_offset(&free.name, 0), 6);
 
-    // With `acks=0`, sizegate refuses one part of this request and still delivers the other. It sends no
-    // response, and the connection stays open.
+    // With `acks=0`, sizegate refuses one part of this request and still delivers the other. It
+    // sends no response, and the connection stays open.
     let mut connection = Connection::open(proxy.node(1));
     connection.send_produce(9, 0, &[parts[5].clone(), parts[2].clone()]);
     connection.api_versions("still-open", "1");
@@ -179,7 +180,8 @@ fn concurrent_requests_that_each_need_a_large_window_are_all_accepted() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("windows", 1, &LARGE);
     let proxy = sidecar(kafka, "limits: {record_bytes: 64KiB}");
-    // The first batch fits in an ordinary request. The second is so large that its request takes memory from the large pool.
+    // The first batch fits in an ordinary request. The second is so large that its request takes
+    // memory from the large pool.
     let batches = [900_000, 2_000_000].map(batches::zstd_large_window);
     std::thread::scope(|scope| {
         for records in batches.iter().cycle().take(24) {

@@ -1,10 +1,12 @@
-//! Runs all kinds of load at once. The process must stay within its memory limit, sockets included, and valid load must succeed.
+//! Runs all kinds of load at once. The process must stay within its memory limit, sockets included,
+//! and valid load must succeed.
 //!
-//! Most requests must be answered within a deadline. Batches that expand as much as decompression bombs have no deadline, but
-//! must be answered in approximately the order of their arrival.
+//! Most requests must be answered within a deadline. Batches that expand as much as decompression
+//! bombs have no deadline, but must be answered in approximately the order of their arrival.
 //!
-//! `SIZEGATE_STRESS_SECONDS` sets the duration, `SIZEGATE_STRESS_SEED` the seed and `SIZEGATE_STRESS_WORKERS` the workers.
-//! These tests need exclusive use of the CPU, so `scripts/test.sh` runs them one at a time after all others.
+//! `SIZEGATE_STRESS_SECONDS` sets the duration, `SIZEGATE_STRESS_SEED` the seed and
+//! `SIZEGATE_STRESS_WORKERS` the workers. These tests need exclusive use of the CPU, so
+//! `scripts/test.sh` runs them one at a time after all others.
 
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
@@ -27,34 +29,39 @@ use super::batches::{self, MIB};
 use super::footprint::Footprint;
 use super::{fetch, offloading};
 
-/// The default `request.timeout.ms` of Kafka's clients. `scripts/bench.sh contention` measures the latency.
+/// The default `request.timeout.ms` of Kafka's clients. `scripts/bench.sh contention` measures the
+/// latency.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPTED: &[i16] = &[0];
-/// The error codes of a refusal. The first is MESSAGE_TOO_LARGE (10). A client that keeps resending gets INVALID_RECORD (87).
+/// The error codes of a refusal. The first is MESSAGE_TOO_LARGE (10). A client that keeps resending
+/// gets INVALID_RECORD (87).
 const REFUSED: &[i16] = &[10, 87];
 
-/// The numbers of producers that send highly expanding batches. The first group sends decompression bombs, and
-/// the second sends valid batches.
+/// The numbers of producers that send highly expanding batches. The first group sends decompression
+/// bombs, and the second sends valid batches.
 const BOMB_PRODUCERS: u64 = 16;
 const EXPANDING_PRODUCERS: u64 = 4;
-/// The maximum number of requests that may overtake an expanding batch. Each producer of such batches has one request in flight.
-/// A request queues three times: for its frame's memory, for its first decode, and for the decode that expands. Each other
-/// producer can therefore overtake it three times.
+/// The maximum number of requests that may overtake an expanding batch. Each producer of such
+/// batches has one request in flight. A request queues three times: for its frame's memory, for its
+/// first decode, and for the decode that expands. Each other producer can therefore overtake it
+/// three times.
 const MAX_OVERTAKING: usize = 3 * (BOMB_PRODUCERS + EXPANDING_PRODUCERS) as usize;
-/// The number of producers of 16 MiB values. The large pool admits at most two such requests, so four producers keep it full.
-/// More producers could cause a timeout: each request holds its memory for seconds, and a decode that is queued behind all of
-/// them waits at most 20 seconds.
+/// The number of producers of 16 MiB values. The large pool admits at most two such requests, so
+/// four producers keep it full. More producers could cause a timeout: each request holds its memory
+/// for seconds, and a decode that is queued behind all of them waits at most 20 seconds.
 const UPLOADING_PRODUCERS: u64 = 4;
 
 /// The limit on how long a producer may wait for a response.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
     Deadline,
-    /// The batches from this index on expand so much that they wait in a separate queue. The others must meet the deadline.
+    /// The batches from this index on expand so much that they wait in a separate queue. The others
+    /// must meet the deadline.
     InTurnFrom(usize),
 }
 
-/// The state shared by the clients that generate load. They are stopped by closing their connections.
+/// The state shared by the clients that generate load. They are stopped by closing their
+/// connections.
 struct Load {
     address: String,
     is_over: AtomicBool,
@@ -97,7 +104,8 @@ impl Load {
         move || drop(self.unserved.lock().unwrap().remove(&id))
     }
 
-    /// Waits for a response. Panics if the queue stalls, or if more than [`MAX_OVERTAKING`] requests are answered first.
+    /// Waits for a response. Panics if the queue stalls, or if more than [`MAX_OVERTAKING`]
+    /// requests are answered first.
     fn await_turn(&self, stream: &TcpStream) {
         let first = self.turns.load(Relaxed);
         let mut moved = (0, Instant::now());
@@ -122,7 +130,8 @@ impl Load {
         self.turns.fetch_add(1, Relaxed);
     }
 
-    /// Sends batches one at a time on one connection, and asserts that each response has one of `codes`.
+    /// Sends batches one at a time on one connection, and asserts that each response has one of
+    /// `codes`.
     fn produce(
         &self,
         topic: &Topic,
@@ -133,8 +142,8 @@ impl Load {
     ) {
         let succeed = self.expect_success("producer", topic);
         let mut connection = self.connect();
-        // Wait for the connection to the broker first, as a real client does. The handshake then does not count towards the first
-        // Produce request's timeout.
+        // Wait for the connection to the broker first, as a real client does. The handshake then
+        // does not count towards the first Produce request's timeout.
         connection.api_versions("stress", "1");
         while self.runs() {
             let index = random.index(batches.len());
@@ -156,8 +165,8 @@ impl Load {
         }
     }
 
-    /// Fetches these offsets in turn on one connection. Reads each response slowly, in pieces of 64 KiB that
-    /// are `interval` apart.
+    /// Fetches these offsets in turn on one connection. Reads each response slowly, in pieces of
+    /// 64 KiB that are `interval` apart.
     fn consume(&self, topic: &Topic, offsets: &[i64], interval: Duration) -> std::io::Result<()> {
         let succeed = self.expect_success("consumer", topic);
         let connection = self.connect();
@@ -215,7 +224,8 @@ fn stress(limit_mib: usize, store: Option<S3>) {
     };
     let kafka = Kafka::start(KAFKA_VERSIONS[1], options);
     let brief = [("retention.ms", "3600000")];
-    // Use LogAppendTime, because the batches have old timestamps. Retention could otherwise delete them before they are consumed.
+    // Use LogAppendTime, because the batches have old timestamps. Retention could otherwise delete
+    // them before they are consumed.
     let kept = [brief[0], ("message.timestamp.type", "LogAppendTime")];
     let checked = kafka.topic("stress-checked", 1, &brief);
     let values = kafka.topic("stress-values", 1, &kept);
@@ -281,8 +291,8 @@ fn stress(limit_mib: usize, store: Option<S3>) {
             .codec(codec)
             .build()
     });
-    // Divert one record now, so that the proxy opens its connection for the side topic before hundreds of TLS
-    // handshakes keep the broker busy.
+    // Divert one record now, so that the proxy opens its connection for the side topic before
+    // hundreds of TLS handshakes keep the broker busy.
     send(&diverted, 0, &mixed[0]);
     let diverted = &diverted;
     let pid = proxy.process().pid();

@@ -1,4 +1,5 @@
-//! Tests how much the commands read, and what they do if a partition's last offset is gone, as on Redpanda after compaction.
+//! Tests how much the commands read, and what they do if a partition's last offset is gone, as on
+//! Redpanda after compaction.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
@@ -91,7 +92,8 @@ fn a_missing_last_offset_is_explained_and_affects_only_its_own_topic() {
 fn check_samples_16_mib_of_the_topics_that_probably_hold_no_tickets_and_counts_the_rest() {
     const BATCH_BYTES: usize = 500_000;
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
-    // Reading one batch from every topic would exceed the limit, even allowing for the batches in flight.
+    // Reading one batch from every topic would exceed the limit, even allowing for the batches in
+    // flight.
     let topics: Vec<Topic> = (0..48)
         .map(|n| kafka.create_topic(&format!("t{n}"), 1, 1, &[]))
         .collect();

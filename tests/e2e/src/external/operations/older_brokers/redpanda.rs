@@ -1,4 +1,5 @@
-//! Tests a service that omits a limit from its configs, or reports one that it does not enforce, as Redpanda does.
+//! Tests a service that omits a limit from its configs, or reports one that it does not enforce, as
+//! Redpanda does.
 
 use kafka_protocol::messages::ApiKey;
 use sizegate_test_support::{

@@ -1,4 +1,5 @@
-//! A relay that makes real brokers look like a service with older protocol versions and a request size limit.
+//! A relay that makes real brokers look like a service with older protocol versions and a request
+//! size limit.
 
 use std::io;
 use std::net::TcpStream;
@@ -14,13 +15,15 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use sizegate_test_support::fixtures::batches::batches;
 use sizegate_test_support::tcp::{self, read_frame, write_frame};
 
-/// The maximum request size of Azure Event Hubs, which closes the connection if a request is larger.
+/// The maximum request size of Azure Event Hubs, which closes the connection if a request is
+/// larger.
 pub const MAX_REQUEST_BYTES: usize = 1_046_528;
 
 /// The APIs that a relay offers, each with its newest version.
 pub type Versions = &'static [(ApiKey, i16)];
 
-/// A relay with one port for each broker. It closes the connection on a request that is unsupported or too large.
+/// A relay with one port for each broker. It closes the connection on a request that is unsupported
+/// or too large.
 pub struct OldBrokers {
     versions: Versions,
     /// The relay's port for each broker, starting with broker 1.
@@ -30,7 +33,8 @@ pub struct OldBrokers {
     pub cluster_id: OnceLock<&'static str>,
     /// The configs to report with another value, or to omit.
     pub configs: OnceLock<&'static [(&'static str, Option<&'static str>)]>,
-    /// A topic of which only the batches at offset 0 are returned, as if compaction had removed the rest.
+    /// A topic of which only the batches at offset 0 are returned, as if compaction had removed the
+    /// rest.
     pub compacted: OnceLock<String>,
     /// The total size of the Fetch responses.
     pub fetched_bytes: AtomicUsize,
@@ -65,7 +69,8 @@ impl OldBrokers {
         self.ports.lock().unwrap()[node_id as usize - 1]
     }
 
-    /// Advertises this port for a broker in later Metadata responses, and returns the previous port.
+    /// Advertises this port for a broker in later Metadata responses, and returns the previous
+    /// port.
     pub fn advertise(&self, node_id: i32, port: u16) -> u16 {
         std::mem::replace(&mut self.ports.lock().unwrap()[node_id as usize - 1], port)
     }

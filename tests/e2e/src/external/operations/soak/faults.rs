@@ -46,7 +46,8 @@ impl World {
             let long = 500 + random.below(11_500);
             let fault = random.below(10);
             let started = now_ms();
-            // Faults 8 and 9 only change a limit. That must not lose any record, so they do not end the healthy period.
+            // Faults 8 and 9 only change a limit. That must not lose any record, so they do not end
+            // the healthy period.
             if fault < 8 {
                 lock(&self.healthy).extend(recovered.take().map(|since| since..started));
             }
@@ -140,7 +141,8 @@ impl World {
         lock(windows).push(Window::from(now_ms(), limit));
     }
 
-    /// Sends a unique batch with one value of this size to the topic's leader, as a new client. Returns the error code.
+    /// Sends a unique batch with one value of this size to the topic's leader, as a new client.
+    /// Returns the error code.
     fn probe(&self, proxy: &Mutex<Sizegate>, topic: &Topic, bytes: usize) -> i16 {
         static TIME: AtomicU64 = AtomicU64::new(1_700_000_000_000);
         let time = TIME.fetch_add(1, Ordering::Relaxed) as i64;
@@ -165,15 +167,16 @@ impl World {
         add(&self.counts.topics_deleted);
     }
 
-    /// Creates a topic, checks that each proxy applies its rule to it, and deletes the oldest temporary topic.
+    /// Creates a topic, checks that each proxy applies its rule to it, and deletes the oldest
+    /// temporary topic.
     fn rotate_topics(&self, topics: &mut Vec<Topic>) {
         let topic = self.create_topic();
         for proxy in &self.proxies {
             eventually(HANG_TIMEOUT, "the rule applies to the new topic", || {
                 let within = self.probe(proxy, &topic, LIMITS[0]);
                 let above = self.probe(proxy, &topic, LIMITS[1] + 1);
-                // Tolerate UNKNOWN_TOPIC_OR_PARTITION (3) and NOT_LEADER_OR_FOLLOWER (6) while the topic is new. The
-                // oversized batch must eventually get MESSAGE_TOO_LARGE (10).
+                // Tolerate UNKNOWN_TOPIC_OR_PARTITION (3) and NOT_LEADER_OR_FOLLOWER (6) while the
+                // topic is new. The oversized batch must eventually get MESSAGE_TOO_LARGE (10).
                 assert_matches!(within, 0 | 3 | 6);
                 assert_matches!(above, 3 | 10);
                 (within == 0 && above == 10).then_some(())
@@ -185,7 +188,8 @@ impl World {
         }
     }
 
-    /// Waits until a broker reports all replicas in sync, so that the cluster tolerates the next fault.
+    /// Waits until a broker reports all replicas in sync, so that the cluster tolerates the next
+    /// fault.
     fn wait_until_in_sync(&self, node: i32) {
         eventually(HANG_TIMEOUT, "all replicas in sync", || {
             let mut connection = Connection::try_open(self.kafka.node(node)).ok()?;

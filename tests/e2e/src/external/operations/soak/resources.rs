@@ -1,4 +1,5 @@
-//! Checks that a proxy stays below its memory limit, and that its memory and file descriptors do not grow.
+//! Checks that a proxy stays below its memory limit, and that its memory and file descriptors do
+//! not grow.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use crate::external::operations::memory::footprint::Footprint;
 const MIB: u64 = 1 << 20;
 /// The proxies' `memory.limit`, which is that of a sidecar.
 pub(super) const MEMORY_LIMIT_BYTES: u64 = 64 * MIB;
-/// The shortest run in which growth is checked. In a shorter run, growth cannot be distinguished from warm-up.
+/// The shortest run in which growth is checked. In a shorter run, growth cannot be distinguished
+/// from warm-up.
 const MIN_DURATION_FOR_GROWTH: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -36,7 +38,8 @@ impl fmt::Display for Sample {
 #[derive(Default)]
 pub(super) struct Usage {
     samples: Vec<Sample>,
-    /// The highest memory use of any sample. It is the kernel's peak RSS figure plus the data in sockets and pipes.
+    /// The highest memory use of any sample. It is the kernel's peak RSS figure plus the data in
+    /// sockets and pipes.
     peak_bytes: u64,
 }
 

@@ -45,7 +45,8 @@ pub(super) fn produce(address: &str, certs: &Certs, part: Part) -> i16 {
     responses(&ProduceResponse::decode(&mut body, 9).unwrap(), 9)[0].code
 }
 
-/// Checks that the proxy rejects a plaintext client and connects to the brokers only over TLS. Returns the violations.
+/// Checks that the proxy rejects a plaintext client and connects to the brokers only over TLS.
+/// Returns the violations.
 pub(super) fn check(proxy: &mut Sizegate, kafka: &Kafka) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut plaintext = Connection::open(proxy.bootstrap());
@@ -66,7 +67,8 @@ pub(super) fn check(proxy: &mut Sizegate, kafka: &Kafka) -> Vec<String> {
     wrong
 }
 
-/// Returns the remote address of each of a process's TCP sockets, which are all on the loopback interface.
+/// Returns the remote address of each of a process's TCP sockets, which are all on the loopback
+/// interface.
 fn peers(pid: u32) -> Vec<String> {
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
     let files: HashSet<String> = descriptors

@@ -1,7 +1,8 @@
-//! Follows the claim check guide: the tutorial, enabling offloading for a family, and rotating the signing key.
+//! Follows the claim check guide: the tutorial, enabling offloading for a family, and rotating the
+//! signing key.
 //!
-//! The test performs a safety measure only if the guide's text asks for it. If the guide omits a necessary measure, the next
-//! backlog fails.
+//! The test performs a safety measure only if the guide's text asks for it. If the guide omits a
+//! necessary measure, the next backlog fails.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -30,8 +31,8 @@ pub fn guide() -> Guide {
     Guide::read("docs/claim-check.md")
 }
 
-/// Follows the tutorial in the reader's directory and on the reader's cluster. The tutorial starts a second sizegate while the
-/// reader's first one keeps running.
+/// Follows the tutorial in the reader's directory and on the reader's cluster. The tutorial starts
+/// a second sizegate while the reader's first one keeps running.
 pub fn tutorial(reader: &mut Reader) {
     reader.read(&guide().part("Tutorial"), |reader, mut step| {
         if step.title != "Tutorial" {
@@ -67,7 +68,8 @@ pub fn tutorial(reader: &mut Reader) {
     });
 }
 
-/// Returns the main topic. If the step's text contains `words`, also returns the members of the topic's family.
+/// Returns the main topic. If the step's text contains `words`, also returns the members of the
+/// topic's family.
 fn topics(step: &Step, words: &str) -> Vec<&'static str> {
     let members = MEMBERS.into_iter().filter(|_| step.says(words));
     [TOPIC].into_iter().chain(members).collect()
@@ -165,9 +167,10 @@ fn make_room(reader: &mut Reader, step: &mut Step) {
     });
 }
 
-/// Sends the backlogs, and asserts that only the oversized values of the main topic and the dead-letter topic are offloaded.
-/// This shows that no batch of small values exceeded a limit. Such a batch would have its values offloaded too, or would be
-/// refused if they were smaller than their tickets.
+/// Sends the backlogs, and asserts that only the oversized values of the main topic and the
+/// dead-letter topic are offloaded. This shows that no batch of small values exceeded a limit. Such
+/// a batch would have its values offloaded too, or would be refused if they were smaller than their
+/// tickets.
 fn send_and_offload(reader: &mut Reader, step: &Step) {
     let offloaded =
         |reader: &Reader| reader.metrics().sum("claim_offloaded_records_total", &[]) as usize;
@@ -181,7 +184,8 @@ fn send_and_offload(reader: &mut Reader, step: &Step) {
     );
 }
 
-/// Simulates retention by deleting all records of the family's topics. The consumers have already read those records.
+/// Simulates retention by deleting all records of the family's topics. The consumers have already
+/// read those records.
 pub fn expire_records(reader: &Reader) {
     for topic in [TOPIC].into_iter().chain(MEMBERS) {
         let end = reader.kafka.latest_offset(topic, 0);
@@ -222,7 +226,8 @@ pub fn rotate_key(reader: &mut Reader) {
             assert!(is_old_key_listed(reader));
 
             step.expect("Wait for `claim_check.retention`");
-            // That retention exceeds the fallback topics' 30 days of `retention.ms` plus 7 days of `segment.ms`.
+            // That retention exceeds the fallback topics' 30 days of `retention.ms` plus 7 days of
+            // `segment.ms`.
             step.expect("the fallback topics' `retention.ms` plus `segment.ms` if that is longer");
             let days = RETENTION_DAYS + 1;
             expire_records(reader);

@@ -1,7 +1,7 @@
 //! Follows the steps that remove the claim check from a family while sizegate stays in use.
 //!
-//! The test performs a safety measure only if the guide's text asks for it. If the guide omits a necessary measure, the next
-//! backlog fails.
+//! The test performs a safety measure only if the guide's text asks for it. If the guide omits a
+//! necessary measure, the next backlog fails.
 
 use sizegate_test_support::guide::{Guide, Step, is_abridged};
 
@@ -11,8 +11,8 @@ use crate::external::rehearsals::config_file::{edit_rule, remove, set};
 use crate::external::rehearsals::reader::Reader;
 
 pub fn follow(reader: &mut Reader) {
-    // Restore the family's original `writer_max_request_size`. Offloading also works with that value, so a reader may never
-    // have changed it.
+    // Restore the family's original `writer_max_request_size`. Offloading also works with that
+    // value, so a reader may never have changed it.
     reader.edit(|file| set(file, "writer_max_request_size", "1MiB"));
     let guide = Guide::read("docs/claim-operations.md").part("Removing the claim check");
     reader.read(
@@ -67,7 +67,8 @@ fn raise_limits(reader: &mut Reader, step: &mut Step) {
     reader.edit(|file| edit_rule(file, TOPIC, |rule| set(rule, r"\w+_bytes", LIMIT)));
 }
 
-/// Performs the step's actions in the order that the guide lists them, and sends a backlog after the restart.
+/// Performs the step's actions in the order that the guide lists them, and sends a backlog after
+/// the restart.
 fn delete_the_rest(reader: &mut Reader, step: &Step) {
     let position = |words: &str| step.text.find(words).expect(words);
     let delete_topics = |reader: &Reader| {

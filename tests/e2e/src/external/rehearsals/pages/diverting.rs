@@ -22,8 +22,8 @@ pub fn without_placeholders(client: Client) -> Fate {
     }
 }
 
-/// Follows the whole guide. Calls `start_traffic` only after the guide's example record has been redriven, because the output
-/// shown in the guide counts only that one record.
+/// Follows the whole guide. Calls `start_traffic` only after the guide's example record has been
+/// redriven, because the output shown in the guide counts only that one record.
 pub fn follow(reader: &mut Reader, start_traffic: impl Fn(&mut Reader)) {
     reader.read(&guide(), |reader, mut step| {
         match step.title.as_str() {
@@ -62,15 +62,16 @@ pub fn set_up(reader: &mut Reader, step: &mut Step) {
     assert!(words(&checked).contains(&arguments), "{checked}");
     reader.terminal.run(&create, 0);
     step.expect("Run `check --cluster` again");
-    // A problem of the side topic is an error. A main topic that recompresses has a warning of its own, which exits with 1.
+    // A problem of the side topic is an error. A main topic that recompresses has a warning of its
+    // own, which exits with 1.
     let checked = reader.terminal.run(&format!("{CHECK} || [ $? = 1 ]"), 0);
     assert!(checked.contains(": 0 errors, "), "{checked}");
     step.expect("Change the rule to `action: divert`");
     reader.edit(|file| edit_rule(file, "logs", |rule| set(rule, "action", "divert")));
 }
 
-/// Raises the topic's limit as if to redrive a large record, and checks that the guide's `ignore` block silences the
-/// findings. Then restores the limit for the later steps.
+/// Raises the topic's limit as if to redrive a large record, and checks that the guide's `ignore`
+/// block silences the findings. Then restores the limit for the later steps.
 fn leave_the_limit_raised(reader: &mut Reader, step: &mut Step) {
     reader.terminal.run(CHECK, 0);
     reader

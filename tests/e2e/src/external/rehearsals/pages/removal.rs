@@ -10,8 +10,8 @@ use crate::external::rehearsals::backlog::Fate;
 use crate::external::rehearsals::clients::Client;
 use crate::external::rehearsals::reader::Reader;
 
-/// Sends a backlog from a log shipper whose size limit was raised to 10 MB for use with sizegate. The largest records are
-/// almost 10 MB.
+/// Sends a backlog from a log shipper whose size limit was raised to 10 MB for use with sizegate.
+/// The largest records are almost 10 MB.
 fn ship_long_lines(reader: &mut Reader, step: &str) {
     let applications = &mut reader.applications;
     let clients = replace(&mut applications.clients, vec![Client::Librdkafka]);
@@ -24,7 +24,8 @@ fn ship_long_lines(reader: &mut Reader, step: &str) {
     applications.settings = settings;
 }
 
-/// Removes sizegate. No step may lose a record, and every acknowledged record must be in its topic at the end.
+/// Removes sizegate. No step may lose a record, and every acknowledged record must be in its topic
+/// at the end.
 pub fn follow(reader: &mut Reader) {
     reader.read(
         &Guide::read("docs/removing.md"),

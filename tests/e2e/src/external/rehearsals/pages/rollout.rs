@@ -14,8 +14,8 @@ const OBSERVING: &str = "    action: observe\n";
 #[derive(Clone, Copy)]
 pub struct Choices {
     pub topic: &'static str,
-    /// Whether other rules must stay enforced. If so, the reader sets `action: observe` on the topic's rule instead of `mode:
-    /// observe`.
+    /// Whether other rules must stay enforced. If so, the reader sets `action: observe` on the
+    /// topic's rule instead of `mode: observe`.
     pub keeps_other_rules: bool,
     /// Whether the reader uses the rule that `scan` prints. Otherwise the reader uses the guide's
     /// rule, and declares a family.
@@ -76,8 +76,8 @@ pub fn follow(reader: &mut Reader, choices: Choices) {
     });
 }
 
-/// Configures sizegate to observe the topic. Makes only the changes that the step asks for, so the next backlog fails if the
-/// step omits a necessary change.
+/// Configures sizegate to observe the topic. Makes only the changes that the step asks for, so the
+/// next backlog fails if the step omits a necessary change.
 fn observe(reader: &mut Reader, step: &mut Step, choices: Choices) {
     let topic = choices.topic;
     let mut lines = step.take("yaml");

@@ -16,7 +16,8 @@ pub fn follow(reader: &mut Reader) {
                 let terminal = &reader.terminal;
                 let properties = terminal.local(&step.take("properties"));
                 std::fs::write(terminal.dir.join("client.properties"), properties).unwrap();
-                // The console producer is expected to fail, so `set +e` lets the next command run anyway.
+                // The console producer is expected to fail, so `set +e` lets the next command run
+                // anyway.
                 let output = terminal.run(&format!("set +e\n{}", step.take("sh")), 0);
                 terminal.compare(&mut step, &output);
             }

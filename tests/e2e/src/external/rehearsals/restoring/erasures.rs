@@ -98,7 +98,8 @@ fn an_expired_record_is_left_out_without_an_error() {
     assert_eq!(site.run_restore(), line);
 }
 
-/// A compacted topic waits at a missing value, so the consumer reaches its end only if the marker is restored.
+/// A compacted topic waits at a missing value, so the consumer reaches its end only if the marker
+/// is restored.
 #[test]
 fn a_value_stays_erased_on_a_compacted_topic_although_the_backup_has_it_in_the_trash_too() {
     let mut site = Site::start(kafka());

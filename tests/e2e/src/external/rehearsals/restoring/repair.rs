@@ -17,8 +17,9 @@ fn section() -> Step {
 }
 
 impl Site {
-    /// Restores and redrives every value that the guide's first step lists. `values` are the application's data, by offset.
-    /// `earlier` is the start of a repair that left nothing waiting. Returns the class and the offset of each value.
+    /// Restores and redrives every value that the guide's first step lists. `values` are the
+    /// application's data, by offset. `earlier` is the start of a repair that left nothing waiting.
+    /// Returns the class and the offset of each value.
     pub(super) fn repair(
         &self,
         values: &[Vec<u8>],
@@ -143,7 +144,8 @@ fn a_group_receives_the_values_that_were_compressed_and_uploaded_again() {
         );
     }
 
-    // Another value is lost, and is repaired after the topic has deleted the records of the first repair.
+    // Another value is lost, and is repaired after the topic has deleted the records of the first
+    // repair.
     let later = [json[..300_500].to_vec(), "small".into()];
     produce(proxy, &site.topic, 0, &later);
     let lost = sha256(&later[0]);

@@ -164,7 +164,8 @@ fn a_user_who_may_alter_or_create_but_not_describe_gets_the_explanation_and_noth
     );
 }
 
-/// Uses a scripted broker, because Apache Kafka offers version 2. Like Kafka, it closes the connection for a version that it lacks.
+/// Uses a scripted broker, because Apache Kafka offers version 2. Like Kafka, it closes the
+/// connection for a version that it lacks.
 #[test]
 fn a_service_without_create_topics_version_2_still_gives_the_refusal() {
     let script = |request: &Request, _: &Cluster| {

@@ -184,8 +184,8 @@ fn only_a_missing_permission_on_the_cluster_is_logged_and_everyone_is_then_serve
     assert!(!proxy.log().contains("ACL"), "{}", proxy.log());
 }
 
-/// Logs in with raw tokens of a mechanism that sizegate does not read, and deletes the topic. Returns the error code, or `None` if
-/// the connection is closed.
+/// Logs in with raw tokens of a mechanism that sizegate does not read, and deletes the topic.
+/// Returns the error code, or `None` if the connection is closed.
 fn delete_after_raw_tokens(source: &str, server: &str, topic: &Topic) -> Option<i16> {
     let mut connection = Connection::from_stream(tcp::connect_from(source, server));
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("TICKET"));

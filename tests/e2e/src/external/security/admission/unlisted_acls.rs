@@ -80,7 +80,8 @@ fn from_another_host(server: String) -> SocketAddr {
     })
 }
 
-/// Returns whether kcat on another host lists the cluster within its default timeout of five seconds.
+/// Returns whether kcat on another host lists the cluster within its default timeout of five
+/// seconds.
 fn kcat_lists(proxy: &Sizegate) -> bool {
     let address = from_another_host(proxy.bootstrap()).to_string();
     let output = Command::new(sizegate_test_support::programs::script(

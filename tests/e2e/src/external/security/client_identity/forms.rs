@@ -1,6 +1,8 @@
-//! Tests that sizegate derives the same principal as Kafka from every form of login that Kafka accepts.
+//! Tests that sizegate derives the same principal as Kafka from every form of login that Kafka
+//! accepts.
 //!
-//! Only one user may write to each topic, so a successful write shows which user the broker has authenticated.
+//! Only one user may write to each topic, so a successful write shows which user the broker has
+//! authenticated.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -17,8 +19,8 @@ use sizegate_test_support::{
 
 use super::refusal;
 
-/// A login in progress. `version` is the SaslAuthenticate version. `None` means SaslHandshake v0, after which the client sends
-/// raw tokens instead of SaslAuthenticate requests.
+/// A login in progress. `version` is the SaslAuthenticate version. `None` means SaslHandshake v0,
+/// after which the client sends raw tokens instead of SaslAuthenticate requests.
 struct Login {
     connection: Connection,
     version: Option<i16>,
@@ -56,8 +58,8 @@ impl Login {
         String::from_utf8(response).unwrap()
     }
 
-    /// Runs a SCRAM-SHA-256 exchange (RFC 5802). As in Kafka, the signature does not cover the first message's
-    /// reserved field (`m=`).
+    /// Runs a SCRAM-SHA-256 exchange (RFC 5802). As in Kafka, the signature does not cover the
+    /// first message's reserved field (`m=`).
     fn scram(&mut self, first: &str, password: &str) {
         let challenge = self.send(first);
         let field = |name| {

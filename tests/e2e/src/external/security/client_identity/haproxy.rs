@@ -14,8 +14,8 @@ pub struct Haproxy {
 }
 
 impl Haproxy {
-    /// Starts HAProxy. Each route is a loopback port and a target. The target is an address, optionally followed by options of
-    /// HAProxy's `server` keyword.
+    /// Starts HAProxy. Each route is a loopback port and a target. The target is an address,
+    /// optionally followed by options of HAProxy's `server` keyword.
     pub fn start(routes: &[(u16, String)]) -> Self {
         Self::start_with(routes, "")
     }

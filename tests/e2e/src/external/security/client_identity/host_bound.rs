@@ -1,4 +1,5 @@
-//! Tests that sizegate explains why a login failed when its SASL mechanism is bound to the host name.
+//! Tests that sizegate explains why a login failed when its SASL mechanism is bound to the host
+//! name.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use sizegate_test_support::{
     Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, oauth,
 };
 
-/// Connects with this client id and sends a SaslHandshake request. Returns the connection and the error code.
+/// Connects with this client id and sends a SaslHandshake request. Returns the connection and the
+/// error code.
 fn handshake(sizegate: &Sizegate, client_id: &str, mechanism: &str) -> (Connection, i16) {
     let mut connection = Connection::open(sizegate.bootstrap());
     connection.client_id = Some(client_id.to_owned());
@@ -83,8 +85,8 @@ fn a_refused_iam_handshake_suggests_oauthbearer() {
     ]);
 }
 
-/// Uses a scripted broker, because Apache Kafka has no `AWS_MSK_IAM` and needs a KDC to complete GSSAPI. The scripted
-/// broker echoes each message, and refuses the message `bad`.
+/// Uses a scripted broker, because Apache Kafka has no `AWS_MSK_IAM` and needs a KDC to complete
+/// GSSAPI. The scripted broker echoes each message, and refuses the message `bad`.
 #[test]
 fn only_an_exchange_that_does_not_complete_is_logged() {
     let broker = Broker::start(&[], |request, _| {

@@ -20,8 +20,8 @@ fn before_oauth() -> Builder {
     Sizegate::builder(&oauth::kafka().sasl_bootstrap()).cluster(&format!("admin: {{sasl: {sasl}}}"))
 }
 
-/// Starts sizegate with mutual TLS, and an HAProxy in front of it. HAProxy sends a PROXY header and then
-/// presents the `client` certificate.
+/// Starts sizegate with mutual TLS, and an HAProxy in front of it. HAProxy sends a PROXY header and
+/// then presents the `client` certificate.
 fn with_certificate(builder: Builder) -> (Sizegate, Haproxy, u16) {
     let certs = oauth::kafka().certs();
     let sizegate = builder

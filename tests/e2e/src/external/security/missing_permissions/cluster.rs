@@ -1,4 +1,5 @@
-//! Provides a broker that enforces ACLs. Its topics are filled so that every command has something to read.
+//! Provides a broker that enforces ACLs. Its topics are filled so that every command has something
+//! to read.
 
 use std::fs;
 use std::path::PathBuf;
@@ -43,8 +44,9 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the broker and grants [`USER`] every permission. Afterwards, `logs.oversized` holds a diverted record.
-    /// `scans.claim.missing` holds a ticket whose object went missing and was then restored.
+    /// Starts the broker and grants [`USER`] every permission. Afterwards, `logs.oversized` holds a
+    /// diverted record. `scans.claim.missing` holds a ticket whose object went missing and was then
+    /// restored.
     pub fn start() -> Self {
         let options = KafkaOptions {
             sasl: true,
@@ -116,7 +118,8 @@ impl Cluster {
         Self { kafka, dir, store }
     }
 
-    /// Runs commands, four at a time. Starts a new proxy for them, so that the proxy sees the user's current permissions.
+    /// Runs commands, four at a time. Starts a new proxy for them, so that the proxy sees the
+    /// user's current permissions.
     pub fn run_all(&self, commands: &[&str]) -> Vec<Output> {
         let file = self.dir.join("sizegate.yaml");
         let proxy = Sizegate::builder(&self.kafka.sasl_bootstrap());

@@ -1,4 +1,5 @@
-//! Tests that commands connect to the cluster with the settings of `cluster.admin`: its login, its listener and its TLS settings.
+//! Tests that commands connect to the cluster with the settings of `cluster.admin`: its login, its
+//! listener and its TLS settings.
 
 use sizegate_test_support::oauth::{self, Client};
 use sizegate_test_support::process::new_dir;
@@ -6,8 +7,8 @@ use sizegate_test_support::{Sizegate, command};
 
 use super::wait_until_logged_in;
 
-/// Runs the commands and asserts that they work. `admin` returns the value of `cluster.admin`, and `bootstrap`
-/// is the broker listener for clients.
+/// Runs the commands and asserts that they work. `admin` returns the value of `cluster.admin`, and
+/// `bootstrap` is the broker listener for clients.
 fn assert_commands_work(bootstrap: &str, admin: impl Fn(&Client) -> String) {
     let topic = oauth::kafka().topic("commands", 1, &[("max.message.bytes", "20000")]);
     let topic = topic.name.as_str();

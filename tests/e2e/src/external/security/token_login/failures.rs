@@ -15,7 +15,8 @@ fn start(sasl: &str) -> Sizegate {
     builder.yaml(RULES).start()
 }
 
-/// Asserts that `cause` is logged once and shown in the status, that no output contains `secret`, and that rules still apply.
+/// Asserts that `cause` is logged once and shown in the status, that no output contains `secret`,
+/// and that rules still apply.
 fn assert_reported_once(sizegate: &Sizegate, cause: &str, secret: &str) {
     sizegate.log_line(&[cause]);
     let topic = oauth::kafka().topic("served", 1, &[]);

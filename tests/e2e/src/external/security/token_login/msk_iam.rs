@@ -1,5 +1,5 @@
-//! Compares sizegate's token for Amazon MSK with the token from AWS's own signer. Apache Kafka cannot validate such a token, so
-//! the test captures it with a relay.
+//! Compares sizegate's token for Amazon MSK with the token from AWS's own signer. Apache Kafka
+//! cannot validate such a token, so the test captures it with a relay.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -14,7 +14,8 @@ use super::tap::Tap;
 
 const REGION: &str = "eu-central-1";
 
-/// Decodes a token, which is a signed URL, into the URL's base and its parameters. Omits `User-Agent`, which names the signer.
+/// Decodes a token, which is a signed URL, into the URL's base and its parameters. Omits
+/// `User-Agent`, which names the signer.
 fn decode(token: &str) -> (String, BTreeMap<String, String>) {
     let url = String::from_utf8(URL_SAFE_NO_PAD.decode(token).unwrap()).unwrap();
     let (base, query) = url.split_once('?').unwrap();

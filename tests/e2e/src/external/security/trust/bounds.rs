@@ -1,5 +1,5 @@
-//! Tests that sizegate does only a bounded amount of work for an unauthenticated or unauthorized client. The
-//! security guide states the bounds.
+//! Tests that sizegate does only a bounded amount of work for an unauthenticated or unauthorized
+//! client. The security guide states the bounds.
 
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::stores::Store;

@@ -44,7 +44,8 @@ fn set(
     )
 }
 
-/// Builds a StreamsGroupHeartbeat v0 frame whose topology has one changelog topic with this `max.message.bytes`.
+/// Builds a StreamsGroupHeartbeat v0 frame whose topology has one changelog topic with this
+/// `max.message.bytes`.
 pub fn streams_heartbeat(changelog: &str, max_message_bytes: &str) -> Vec<u8> {
     let string = |text: &str| [&[text.len() as u8 + 1], text.as_bytes()].concat();
     let body = [
@@ -52,7 +53,8 @@ pub fn streams_heartbeat(changelog: &str, max_message_bytes: &str) -> Vec<u8> {
         &[0, 88, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0][..],
         &string("group"),
         &string("member"),
-        // Two epochs, no instance id or rack id, a rebalance timeout, and a topology of epoch 0 with one subtopology.
+        // Two epochs, no instance id or rack id, a rebalance timeout, and a topology of epoch 0
+        // with one subtopology.
         &[
             0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x75, 0x30, 1, 0, 0, 0, 0, 2,
         ],
@@ -66,7 +68,8 @@ pub fn streams_heartbeat(changelog: &str, max_message_bytes: &str) -> Vec<u8> {
         &[0, 0, 0, 0, 0, 1, 2],
         &string(MAX),
         &string(max_message_bytes),
-        // The config's and topic's tags, three empty arrays, the subtopology's and topology's tags, and three empty task lists.
+        // The config's and topic's tags, three empty arrays, the subtopology's and topology's tags,
+        // and three empty task lists.
         &[0, 0, 1, 1, 1, 0, 0, 1, 1, 1],
         &string("process"),
         // No endpoint, client tags or offsets; no shutdown; no tags.
@@ -148,7 +151,8 @@ fn simultaneous_changes_to_one_family_are_serialized() {
             start.wait();
             set(&address, TOPIC, topic, &[(MAX, bytes)], false).0
         };
-        // Each change is valid alone, but together they would give the member a lower limit than its main topic.
+        // Each change is valid alone, but together they would give the member a lower limit than
+        // its main topic.
         let mut codes = std::thread::scope(|scope| {
             let raised = scope.spawn(|| change(&main, "2500000"));
             [change(&member, "1500000"), raised.join().unwrap()]

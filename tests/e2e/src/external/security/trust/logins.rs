@@ -1,5 +1,6 @@
-//! Tests every request that sizegate acts on or answers itself. Three clients send each request: one without a login, one without
-//! ACLs and one with all permissions. Each client sends it both directly and through the proxy.
+//! Tests every request that sizegate acts on or answers itself. Three clients send each request:
+//! one without a login, one without ACLs and one with all permissions. Each client sends it both
+//! directly and through the proxy.
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -29,10 +30,11 @@ const NULL_RECORDS: &str = "null records";
 struct Case {
     name: &'static str,
     send: Box<dyn Fn(&mut Connection) -> Seen>,
-    /// The result through the proxy for a user without ACLs, as listed in docs/security.md. `None` means the
-    /// same result as on a direct connection.
+    /// The result through the proxy for a user without ACLs, as listed in docs/security.md. `None`
+    /// means the same result as on a direct connection.
     unauthorized: Option<Seen>,
-    /// The result through the proxy for a user with all permissions. `None` means the same result as on a direct connection.
+    /// The result through the proxy for a user with all permissions. `None` means the same result
+    /// as on a direct connection.
     authorized: Option<Seen>,
 }
 
@@ -56,7 +58,8 @@ fn case<R: Request + 'static>(
 }
 
 impl Case {
-    /// Expects sizegate to refuse the request with `code` if the client is authorized, and TOPIC_AUTHORIZATION_FAILED (29) otherwise.
+    /// Expects sizegate to refuse the request with `code` if the client is authorized, and
+    /// TOPIC_AUTHORIZATION_FAILED (29) otherwise.
     fn refused_if_authorized(self, code: i16) -> Self {
         Self {
             unauthorized: Some(Ok(29)),
@@ -82,7 +85,8 @@ fn produce(name: &'static str, version: i16, part: Part) -> Case {
     })
 }
 
-/// A proxy and its topics. The proxy's configuration enables the features that act on a client's behalf.
+/// A proxy and its topics. The proxy's configuration enables the features that act on a client's
+/// behalf.
 struct Scene {
     sizegate: Sizegate,
     store: Store,
@@ -133,7 +137,8 @@ impl Scene {
         let silent = [of(&self.limited, 2000)];
         let without_acks = move |connection: &mut Connection| {
             connection.send_produce(9, 0, &silent);
-            // A request with acks=0 gets no response, so send another one to find out whether the connection is still open.
+            // A request with acks=0 gets no response, so send another one to find out whether the
+            // connection is still open.
             connection.send(&kafka_protocol::messages::ListGroupsRequest::default(), 0);
             connection.read_frame().map(|_| 0)
         };
@@ -313,7 +318,8 @@ fn a_client_that_has_not_logged_in_is_disconnected_as_by_the_broker() {
 fn a_login_that_is_unfinished_or_failed_does_not_count() {
     let scene = Scene::new();
     for case in scene.cases() {
-        // During a SASL exchange, the broker answers any other request with an error before it closes the connection.
+        // During a SASL exchange, the broker answers any other request with an error before it
+        // closes the connection.
         let mut connection = Connection::open(scene.sizegate.node(1));
         assert_eq!(connection.ask(&handshake("PLAIN"), 1).error_code, 0);
         assert_eq!(
@@ -344,7 +350,8 @@ fn a_login_that_is_unfinished_or_failed_does_not_count() {
         "PLAIN",
         format!("\0{AUTHORIZED}\0wrong"),
     );
-    // The responses to the handshake and the password may arrive, but the Produce request (correlation id 3) must get none.
+    // The responses to the handshake and the password may arrive, but the Produce request
+    // (correlation id 3) must get none.
     while let Ok(body) = connection.read_frame() {
         assert!(body[..4] < 3i32.to_be_bytes()[..], "{body:?}");
     }
@@ -357,7 +364,8 @@ fn logged_in_clients_get_the_brokers_answer_or_a_documented_refusal() {
     let mut differences = Vec::new();
     for user in [UNAUTHORIZED, AUTHORIZED] {
         for case in scene.cases() {
-            // Do not send null records directly, because the broker would neither answer nor close the connection.
+            // Do not send null records directly, because the broker would neither answer nor close
+            // the connection.
             let direct = match case.name {
                 NULL_RECORDS => Err(ErrorKind::TimedOut),
                 _ => (case.send)(&mut logged_in(&secured().sasl_bootstrap(), user)),
@@ -383,8 +391,8 @@ fn logged_in_clients_get_the_brokers_answer_or_a_documented_refusal() {
     assert!(differences.is_empty(), "{differences:#?}");
 }
 
-/// Sends three requests in one write: a SASL handshake, one SASL message, and a Produce request that needs offloading. Their
-/// correlation ids are 1 to 3.
+/// Sends three requests in one write: a SASL handshake, one SASL message, and a Produce request
+/// that needs offloading. Their correlation ids are 1 to 3.
 fn pipelined(scene: &Scene, address: &str, mechanism: &str, message: String) -> Connection {
     let request = produce_request(None, 1, &[large(&scene.offloaded, 2)]);
     let frames = [
@@ -453,7 +461,8 @@ fn a_broker_without_logins_does_not_vouch_for_one_that_requires_them() {
     let kafka = secured();
     let store = Store::folder();
     let limited = kafka.topic("limited", 1, &[]);
-    // Simulate a rolling migration to SASL: broker 1 still needs no login, and lists the real SASL listener as broker 2.
+    // Simulate a rolling migration to SASL: broker 1 still needs no login, and lists the real SASL
+    // listener as broker 2.
     let sasl: std::net::SocketAddr = kafka.sasl_bootstrap().parse().unwrap();
     let open = sizegate_test_support::fixtures::bootstrap::with_metadata(move |response| {
         let second = response.brokers[0].clone().with_node_id(BrokerId(2));

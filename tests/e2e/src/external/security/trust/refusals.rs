@@ -1,4 +1,5 @@
-//! Tests that a client without permission learns nothing from a refusal, and that none of its records are diverted.
+//! Tests that a client without permission learns nothing from a refusal, and that none of its
+//! records are diverted.
 
 use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::fixtures::secured::{DESCRIBE_CONFIGS, WRITE, allow};
@@ -58,7 +59,8 @@ fn diverting_needs_a_login_that_may_write_to_the_side_topic() {
     let side = secured().create_topic(&format!("{}.oversized", topic.name), 1, 1, &[]);
     let before = || Sizegate::builder(&secured().sasl_bootstrap()).yaml(&rule(&topic, "divert"));
     let anonymous = before().start();
-    // A replica without a login learns the broker's address from the first client's Metadata response.
+    // A replica without a login learns the broker's address from the first client's Metadata
+    // response.
     sizegate_test_support::admin::metadata(&mut logged_in(&anonymous.bootstrap(), AUTHORIZED), &[]);
     let (code, text) = send(&anonymous, AUTHORIZED, &topic);
     assert!(

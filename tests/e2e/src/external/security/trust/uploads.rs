@@ -1,4 +1,5 @@
-//! Tests that a logged-in client cannot fill the object store with values for a topic that it may not write to.
+//! Tests that a logged-in client cannot fill the object store with values for a topic that it may
+//! not write to.
 
 use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::client::produce_request;
@@ -65,7 +66,8 @@ fn uploads_stop_when_the_permission_is_revoked_and_resume_when_it_is_granted_aga
             TOPIC_AUTHORIZATION_FAILED
         );
     }
-    // Each connection uploads one more value if its last check is less than a second old, and counts that as an orphan.
+    // Each connection uploads one more value if its last check is less than a second old, and
+    // counts that as an orphan.
     let referenced_with_orphans_up_to = |max| {
         let orphans = orphans(&sizegate);
         assert!(orphans <= max, "{orphans}");

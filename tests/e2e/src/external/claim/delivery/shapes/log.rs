@@ -98,7 +98,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Creates the topic and writes its batches. The record after a gap overwrites the gap's records.
+    /// Creates the topic and writes its batches. The record after a gap overwrites the gap's
+    /// records.
     pub(super) fn write(site: &Site<'_>, name: &str, entries: &[Entry]) -> Self {
         let topic = (site.kafka).topic(&format!("claims-{name}"), 1, &[("segment.ms", "3600000")]);
         let fallback = format!("{}.claim.missing", topic.name);
@@ -114,7 +115,8 @@ impl Log {
         };
         let is_compacted = entries.contains(&Entry::Gap) || entries.contains(&Entry::Emptied);
         for (index, entry) in entries.iter().enumerate() {
-            // The last batch starts a new segment, because the broker does not compact the newest one.
+            // The last batch starts a new segment, because the broker does not compact the newest
+            // one.
             let age_ms = if is_compacted && index + 1 < entries.len() {
                 2 * HOUR_MS
             } else {
@@ -192,7 +194,8 @@ impl Log {
         assert_eq!(stored, self.end);
     }
 
-    /// Damages a record's object. Returns the size of the value that consumers receive, if they receive the record.
+    /// Damages a record's object. Returns the size of the value that consumers receive, if they
+    /// receive the record.
     fn damage(&mut self, site: &Site<'_>, kind: Kind, offset: i64) -> Option<usize> {
         let object = || {
             let paths = site

@@ -1,4 +1,5 @@
-//! Tests that one offloaded value does not make a share consumer fetch its small records many times over.
+//! Tests that one offloaded value does not make a share consumer fetch its small records many times
+//! over.
 
 use std::process::Command;
 
