@@ -18,9 +18,10 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn log_summaries_periodically(shared: Arc<Shared>) {
     let mut interval = tokio::time::interval(SUMMARY_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Skip the immediate first tick. Its summary would let the earliest events be logged again.
+    interval.reset();
     let mut reported = None;
     loop {
-        interval.tick().await;
         let resized = shared.memory.resize_warning();
         if resized != reported
             && let Some(warning) = &resized
@@ -28,6 +29,7 @@ pub(super) async fn log_summaries_periodically(shared: Arc<Shared>) {
             tracing::warn!(target: "sizegate::run", "{warning}");
         }
         reported = resized;
+        interval.tick().await;
         log_summaries(&shared);
     }
 }
