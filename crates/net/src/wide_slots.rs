@@ -4,9 +4,11 @@
 //! A large buffer is called wide, a bounded one narrow, and a slot is the permission to have a wide
 //! one.
 //!
-//! A connection to a distant broker takes a slot with its first large response. A near one takes a
-//! slot only after its narrow buffer has limited its rate, and only if no broker is distant,
-//! because a distant connection gains far more from it.
+//! A connection to a distant broker takes a slot with its first large response. It gains far more
+//! from it than a near one, which therefore only borrows a slot: after its narrow buffer has
+//! limited its rate, and while no broker is distant. If a distant broker appears later and finds no
+//! free slot, the borrowed ones are recalled, and their connections must close. No slot is lent
+//! again, so that a process disconnects its consumers at most once.
 //!
 //! Invariant: a connection keeps its slot until it is dropped. TCP cannot withdraw a window that it
 //! has offered, so a socket that was narrowed again would drop packets, and stall for up to half a
@@ -14,6 +16,8 @@
 
 mod distances;
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -45,6 +49,9 @@ pub struct WideSlots {
     count: usize,
     narrow_bytes: u64,
     distances: Distances,
+    /// Each borrowed slot holds a clone.
+    loans: Arc<()>,
+    are_loans_recalled: AtomicBool,
     warning: Once,
 }
 
@@ -59,8 +66,18 @@ pub enum ReceiveWindow {
     /// It stays narrow, because the round trip is too short to matter or the kernel cannot widen
     /// it.
     Fixed,
-    /// It has a slot, and holds up to this many bytes.
-    Wide(usize, OwnedSemaphorePermit),
+    /// It has a slot.
+    Wide(Slot),
+}
+
+/// A slot that a connection holds.
+#[derive(Debug)]
+pub struct Slot {
+    /// The buffer's maximum size.
+    bytes: usize,
+    /// Present if a near connection has borrowed the slot.
+    loan: Option<Arc<()>>,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// The large responses that a connection has started to read since a point in time.
@@ -81,7 +98,7 @@ impl ReceiveWindow {
     /// Returns the buffer's maximum size, if it is wide.
     pub const fn wide_bytes(&self) -> Option<usize> {
         match self {
-            Self::Wide(bytes, _) => Some(*bytes),
+            Self::Wide(slot) => Some(slot.bytes),
             Self::Narrow | Self::Near(_) | Self::Fixed => None,
         }
     }
@@ -99,6 +116,8 @@ impl WideSlots {
             count,
             narrow_bytes,
             distances: Distances::new(connector),
+            loans: Arc::new(()),
+            are_loans_recalled: AtomicBool::new(false),
             warning: Once::new(),
         }
     }
@@ -113,8 +132,15 @@ impl WideSlots {
         self.distances.note_handshake(node_id, stream);
     }
 
+    /// Returns whether a connection must close, because a distant one needs its slot.
+    pub fn is_recalled(&self, window: &ReceiveWindow) -> bool {
+        let is_borrowed = matches!(window, ReceiveWindow::Wide(slot) if slot.loan.is_some());
+        is_borrowed && self.are_loans_recalled.load(Relaxed)
+    }
+
     /// Widens a narrow socket if a response of `response_bytes` exceeds its buffer and the
-    /// connection qualifies for a free slot.
+    /// connection qualifies for a free slot. Calls `on_recall` if every connection must now check
+    /// [`WideSlots::is_recalled`].
     #[inline]
     pub fn offer(
         &self,
@@ -122,19 +148,22 @@ impl WideSlots {
         stream: &Stream,
         response_bytes: usize,
         brokers: impl FnOnce() -> Brokers,
+        on_recall: impl FnOnce(),
     ) {
         let response_bytes = response_bytes as u64;
         if response_bytes <= self.narrow_bytes {
             return;
         }
         match window {
-            ReceiveWindow::Narrow => *window = self.decide(stream, None, response_bytes, brokers),
+            ReceiveWindow::Narrow => {
+                *window = self.decide(stream, None, response_bytes, brokers, on_recall)
+            }
             ReceiveWindow::Near(sample) if !sample.is_complete() => {
                 sample.bytes = sample.bytes.saturating_add(response_bytes);
                 sample.responses = sample.responses.saturating_add(1);
             }
             ReceiveWindow::Near(sample) => {
-                *window = self.decide(stream, Some(*sample), response_bytes, brokers);
+                *window = self.decide(stream, Some(*sample), response_bytes, brokers, on_recall);
             }
             ReceiveWindow::Fixed | ReceiveWindow::Wide(..) => {}
         }
@@ -149,6 +178,7 @@ impl WideSlots {
         sample: Option<Sample>,
         response_bytes: u64,
         brokers: impl FnOnce() -> Brokers,
+        on_recall: impl FnOnce(),
     ) -> ReceiveWindow {
         let round_trip = match least_round_trip(stream.tcp()) {
             Some(round_trip) if round_trip >= MIN_ROUND_TRIP => round_trip,
@@ -158,14 +188,18 @@ impl WideSlots {
             if let Some(node_id) = brokers().own {
                 self.distances.note_distant(node_id);
             }
-            return self.claim_for_distant(stream, round_trip);
+            return self.claim_for_distant(stream, round_trip, on_recall);
         }
         if sample.is_some_and(|sample| self.has_buffer_limited(sample, round_trip))
+            && !self.are_loans_recalled.load(Relaxed)
             && self.free.available_permits() > 0
             && self.distances.are_all_near(&brokers().live)
             && let Ok(permit) = Arc::clone(&self.free).try_acquire_owned()
         {
-            return self.widen(stream, permit).unwrap_or(ReceiveWindow::Fixed);
+            let loan = Some(Arc::clone(&self.loans));
+            return self
+                .widen(stream, permit, loan)
+                .unwrap_or(ReceiveWindow::Fixed);
         }
         ReceiveWindow::Near(Sample {
             since: Instant::now(),
@@ -181,8 +215,20 @@ impl WideSlots {
         sample.since.elapsed().as_secs_f64() <= 2.0 * min_seconds
     }
 
-    fn claim_for_distant(&self, stream: &Stream, round_trip: Duration) -> ReceiveWindow {
+    fn claim_for_distant(
+        &self,
+        stream: &Stream,
+        round_trip: Duration,
+        on_recall: impl FnOnce(),
+    ) -> ReceiveWindow {
         let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() else {
+            if Arc::strong_count(&self.loans) > 1 {
+                let were_recalled = self.are_loans_recalled.swap(true, Relaxed);
+                if !were_recalled {
+                    on_recall();
+                }
+                return ReceiveWindow::Narrow;
+            }
             self.warning.call_once(|| {
                 let cause = format!("none of the {} wide slots is free", self.count);
                 let slots = describe_wide_slots();
@@ -191,7 +237,7 @@ impl WideSlots {
             });
             return ReceiveWindow::Narrow;
         };
-        let Some(window) = self.widen(stream, permit) else {
+        let Some(window) = self.widen(stream, permit, None) else {
             self.warning.call_once(|| {
                 let cause = "this kernel cannot give a socket a wide slot";
                 self.warn(round_trip, cause, "use Linux 5.14 or later, or set");
@@ -202,9 +248,18 @@ impl WideSlots {
     }
 
     /// Grows a socket's buffer, unless the kernel cannot.
-    fn widen(&self, stream: &Stream, permit: OwnedSemaphorePermit) -> Option<ReceiveWindow> {
+    fn widen(
+        &self,
+        stream: &Stream,
+        permit: OwnedSemaphorePermit,
+        loan: Option<Arc<()>>,
+    ) -> Option<ReceiveWindow> {
         let bytes = widen(stream.tcp(), self.narrow_bytes, MAX_WIDE_BYTES)?;
-        Some(ReceiveWindow::Wide(bytes, permit))
+        Some(ReceiveWindow::Wide(Slot {
+            bytes,
+            loan,
+            _permit: permit,
+        }))
     }
 
     /// Returns the highest rate that a narrow buffer allows.

@@ -30,6 +30,12 @@ impl Cluster {
         self.0.control_plane.topology.changed.subscribe()
     }
 
+    /// Notifies every receiver of [`Cluster::watch_nodes`], so that each session checks whether it
+    /// may continue.
+    pub fn wake_sessions(&self) {
+        self.0.control_plane.topology.changed.send_replace(());
+    }
+
     /// Returns the cached address at which clients' connections reach a broker.
     pub fn node_address(&self, node_id: i32) -> Option<HostPort> {
         let topology = self.0.control_plane.topology.lock();

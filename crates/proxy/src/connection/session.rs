@@ -149,8 +149,8 @@ impl Session {
         self.poll_timers(cx)
     }
 
-    /// Ends the session if it no longer leads to the broker that its client has addressed, or an
-    /// ACL now denies the client.
+    /// Ends the session if it no longer leads to the broker that its client has addressed, an ACL
+    /// now denies the client, or its wide slot is recalled.
     #[cold]
     fn check_route(&mut self, cx: &mut task::Context<'_>) -> Result<(), Close> {
         self.route_watch.rearm(cx);
@@ -164,6 +164,9 @@ impl Session {
             // The old address may still lead to the broker, which then answers the requests in
             // flight.
             self.is_at_old_address = true;
+            self.requests.drain(&self.link);
+        }
+        if self.link.upstream.is_slot_recalled(shared) {
             self.requests.drain(&self.link);
         }
         Ok(())
@@ -317,9 +320,12 @@ impl Session {
     /// Produce request. If the broker's request limit is known, that limit was already enforced and
     /// is not the cause.
     fn refine_close(&self, close: Close) -> Close {
-        let Link { ctx, out, .. } = &self.link;
+        let Link {
+            ctx, out, upstream, ..
+        } = &self.link;
         let close = match close {
             Close::Shutdown if self.is_at_old_address => Close::PortReassigned,
+            Close::Shutdown if upstream.is_slot_recalled(&ctx.shared) => Close::SlotRecalled,
             close => login::refine_close(ctx.login, close),
         };
         if ctx.shared.cluster.knows_frame_limit(ctx.node_id) {

@@ -192,8 +192,15 @@ impl Upstream {
     pub(super) fn on_fetch_response(&mut self, frame_bytes: usize, shared: &Shared) {
         if let (Some(slots), Connection::Open(stream)) = (&shared.wide_slots, &self.connection) {
             let brokers = || brokers_seen_from(self.address.as_ref(), shared);
-            slots.offer(&mut self.window, stream, frame_bytes, brokers);
+            let on_recall = || shared.cluster.wake_sessions();
+            slots.offer(&mut self.window, stream, frame_bytes, brokers, on_recall);
         }
+    }
+
+    /// Returns whether a connection to a distant broker needs this one's wide slot.
+    pub(super) fn is_slot_recalled(&self, shared: &Shared) -> bool {
+        let slots = shared.wide_slots.as_ref();
+        slots.is_some_and(|slots| slots.is_recalled(&self.window))
     }
 
     /// Returns the capacity of the socket's receive buffer, if it is a wide one.

@@ -45,6 +45,7 @@ async fn slots(
                     own: Some(0),
                     live: vec![(0, Some(broker.clone()))],
                 },
+                || panic!("no slot is borrowed"),
             );
         }
         *count = slots.in_use();

@@ -1,5 +1,6 @@
 //! Tests which connections to near brokers take a wide slot.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -25,6 +26,7 @@ struct Sidecar {
     shared: Arc<Shared>,
     listener: Listener,
     live: Vec<(i32, Option<HostPort>)>,
+    recalls: Cell<usize>,
 }
 
 struct Consumer {
@@ -49,6 +51,7 @@ impl Sidecar {
             network,
             shared: shared("memory: {limit: 128MiB}"),
             live: vec![(0, Some(broker())), (1, Some(broker()))],
+            recalls: Cell::new(0),
         }
     }
 
@@ -91,6 +94,7 @@ impl Sidecar {
                 &consumer.stream,
                 consumer.response_bytes,
                 brokers,
+                || self.recalls.update(|count| count + 1),
             );
             tokio::time::sleep(Duration::from_millis(response_ms)).await;
         }
@@ -184,6 +188,32 @@ async fn slots_stay_free_for_a_distant_broker_that_no_client_has_reached() {
     assert_eq!(sidecar.new_connections(), 1 + 6);
     let mut distant = sidecar.connect(1, 6).await;
     assert!(sidecar.read(&mut distant, 1, 0).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_broker_that_joins_later_recalls_the_borrowed_slots_once_none_is_free() {
+    let mut sidecar = Sidecar::new();
+    sidecar.live.pop();
+    let mut near = [sidecar.connect(0, 2).await, sidecar.connect(0, 2).await];
+    for consumer in &mut near {
+        assert!(sidecar.read(consumer, 5, LIMITED_MS).await);
+    }
+    let is_recalled = |consumer: &Consumer| sidecar.slots().is_recalled(&consumer.window);
+    let mut first = sidecar.connect(1, 60).await;
+    assert!(sidecar.read(&mut first, 1, 0).await);
+    assert!(!near.iter().any(is_recalled));
+
+    let mut second = sidecar.connect(1, 60).await;
+    assert!(!sidecar.read(&mut second, 10, 0).await);
+    assert_eq!(sidecar.recalls.get(), 1);
+    assert!(near.iter().all(is_recalled) && !is_recalled(&first));
+    drop(near);
+    assert!(sidecar.read(&mut second, 1, 0).await);
+
+    // No slot is lent again, even if every broker is near.
+    sidecar.connect(1, 2).await;
+    let mut reconnected = sidecar.connect(0, 2).await;
+    assert!(!sidecar.read(&mut reconnected, 50, LIMITED_MS).await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -138,7 +138,7 @@ impl Scenario {
             .iter()
             .filter_map(|(_, operation)| match operation {
                 Operation::Reload(rules) => Some(rules),
-                Operation::Restart { .. } => None,
+                Operation::MoveBrokers(_) | Operation::Restart { .. } => None,
             });
         std::iter::once(&self.rules).chain(reloaded)
     }
@@ -180,6 +180,8 @@ impl fmt::Display for Scenario {
 #[derive(Debug, Clone)]
 pub(super) enum Operation {
     Reload(Rules),
+    /// Gives the proxy's later connections to the brokers this path.
+    MoveBrokers(Path),
     /// Drains the proxy, and starts a new one when it has stopped.
     Restart {
         drain_timeout_ms: u64,

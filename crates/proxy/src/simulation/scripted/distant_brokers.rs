@@ -1,6 +1,7 @@
 //! Tests that wide sockets count against the memory limit with their real size.
 
 use super::*;
+use crate::simulation::scenario::Operation;
 
 /// Returns a run in which consumers of brokers with this round trip stop reading at once.
 fn stopped_consumers(count: usize, round_trip_ms: u64) -> History {
@@ -83,4 +84,32 @@ fn near_consumer(bytes_per_second: usize) -> History {
 fn a_near_consumer_gets_a_slot_only_if_it_is_faster_than_its_narrow_buffer() {
     assert_eq!(wide_sockets(&near_consumer(200_000_000)), 1);
     assert_eq!(wide_sockets(&near_consumer(30_000_000)), 0);
+}
+
+#[test]
+fn near_consumers_reconnect_once_to_give_their_slots_to_a_consumer_of_a_distant_broker() {
+    let fetch = |max_bytes| RequestPlan::Fetch { max_bytes };
+    let mut near = client(START, 10, fetch(8_000_000));
+    near.requests.push((START + 12_000, fetch(1000)));
+    let mut distant = client(START + 5000, 2, fetch(8_000_000));
+    distant.requests.push((START + 9000, fetch(8_000_000)));
+    distant.habit = Habit::StopReading {
+        at: START + 8990,
+        duration_ms: 2000,
+    };
+    let far = Path {
+        delay_ms: 10,
+        ..Path::LOCAL
+    };
+    let history = passes(&Scenario {
+        operations: vec![(START + 4000, Operation::MoveBrokers(far))],
+        ..sidecar(3, with_link(200_000_000, near), distant)
+    });
+    let sessions = history.sessions.iter();
+    let recalled = sessions.filter(|session| session.close_reason == "slot_recalled");
+    let mut clients = Vec::from_iter(recalled.map(|session| session.client));
+    clients.sort_unstable();
+    assert_eq!(clients, [0, 1, 2]);
+    let mut sockets = history.samples.iter().flat_map(|it| &it.socket_bytes);
+    assert!(sockets.any(|(client, bytes)| *client == Some(3) && *bytes > 5 * MIB));
 }
