@@ -6,9 +6,9 @@
 //!
 //! A connection to a distant broker takes a slot with its first large response. It gains far more
 //! from it than a near one, which therefore only borrows a slot: after its narrow buffer has
-//! limited its rate, and while no broker is distant. If a distant broker appears later and finds no
-//! free slot, the borrowed ones are recalled, and their connections must close. No slot is lent
-//! again, so that a process disconnects its consumers at most once.
+//! limited its rate, and while no broker is distant. If a broker that has never been near appears
+//! later and finds no free slot, the borrowed ones are recalled, and their connections must close.
+//! No slot is lent again, so that a process disconnects its consumers at most once.
 //!
 //! Invariant: a connection keeps its slot until it is dropped. TCP cannot withdraw a window that it
 //! has offered, so a socket that was narrowed again would drop packets, and stall for up to half a
@@ -187,8 +187,12 @@ impl WideSlots {
         if round_trip >= DISTANT_ROUND_TRIP {
             if let Some(node_id) = brokers().own {
                 self.distances.note_distant(node_id);
+                if self.needs_recall_for(node_id) {
+                    self.recall_loans(round_trip, on_recall);
+                    return ReceiveWindow::Narrow;
+                }
             }
-            return self.claim_for_distant(stream, round_trip, on_recall);
+            return self.claim_for_distant(stream, round_trip);
         }
         if sample.is_some_and(|sample| self.has_buffer_limited(sample, round_trip))
             && !self.are_loans_recalled.load(Relaxed)
@@ -215,20 +219,28 @@ impl WideSlots {
         sample.since.elapsed().as_secs_f64() <= 2.0 * min_seconds
     }
 
-    fn claim_for_distant(
-        &self,
-        stream: &Stream,
-        round_trip: Duration,
-        on_recall: impl FnOnce(),
-    ) -> ReceiveWindow {
+    /// Returns whether only borrowed slots keep a connection to this distant broker from having
+    /// one.
+    fn needs_recall_for(&self, node_id: i32) -> bool {
+        let has_loans = Arc::strong_count(&self.loans) > 1;
+        has_loans && self.free.available_permits() == 0 && !self.distances.was_ever_near(node_id)
+    }
+
+    fn recall_loans(&self, round_trip: Duration, on_recall: impl FnOnce()) {
+        let were_recalled = self.are_loans_recalled.swap(true, Relaxed);
+        if were_recalled {
+            return;
+        }
+        tracing::info!(
+            "a consumer of a broker {} ms away needs a wide slot, so the consumers of near brokers that hold one must \
+             reconnect, and get none until a restart (see docs/performance.md#socket-buffers)",
+            round_trip.as_millis()
+        );
+        on_recall();
+    }
+
+    fn claim_for_distant(&self, stream: &Stream, round_trip: Duration) -> ReceiveWindow {
         let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() else {
-            if Arc::strong_count(&self.loans) > 1 {
-                let were_recalled = self.are_loans_recalled.swap(true, Relaxed);
-                if !were_recalled {
-                    on_recall();
-                }
-                return ReceiveWindow::Narrow;
-            }
             self.warning.call_once(|| {
                 let cause = format!("none of the {} wide slots is free", self.count);
                 let slots = describe_wide_slots();

@@ -8,7 +8,7 @@
 //!
 //! A distant broker still counts after it has left the cluster, because it may only be restarting.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +49,8 @@ pub(super) struct Distances {
 struct State {
     /// A broker without an entry has an unknown distance.
     brokers: BTreeMap<i32, Distance>,
+    /// The brokers that have been near at any time.
+    ever_near: BTreeSet<i32>,
     measured_at: Option<Instant>,
 }
 
@@ -72,12 +74,18 @@ impl Distances {
         let Some(round_trip) = least_round_trip(stream.tcp()) else {
             return;
         };
-        let brokers = &mut self.state.lock().brokers;
+        let mut state = self.state.lock();
         if round_trip < DISTANT_ROUND_TRIP {
-            brokers.insert(node_id, Distance::Near);
+            state.brokers.insert(node_id, Distance::Near);
+            state.ever_near.insert(node_id);
         } else {
-            brokers.entry(node_id).or_insert(Distance::Distant);
+            state.brokers.entry(node_id).or_insert(Distance::Distant);
         }
+    }
+
+    /// Returns whether a broker has ever been near. Its long round trips may then be congestion.
+    pub(super) fn was_ever_near(&self, node_id: i32) -> bool {
+        self.state.lock().ever_near.contains(&node_id)
     }
 
     /// Records that every round trip of an established connection to this broker has been long.

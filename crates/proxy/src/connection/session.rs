@@ -44,6 +44,8 @@ pub(crate) struct Session {
     route_watch: RouteWatch,
     /// Whether the session is draining because its broker has changed its address.
     is_at_old_address: bool,
+    /// Whether the session is draining to free its wide slot.
+    is_slot_recalled: bool,
     peers: Peers,
 }
 
@@ -112,6 +114,7 @@ impl Session {
             shutdown: Box::pin(shutdown.cancelled_owned()),
             route_watch,
             is_at_old_address: false,
+            is_slot_recalled: false,
             peers: Peers::default(),
         }
     }
@@ -166,7 +169,11 @@ impl Session {
             self.is_at_old_address = true;
             self.requests.drain(&self.link);
         }
-        if self.link.upstream.is_slot_recalled(shared) {
+        // A client that has used `acks=0` keeps its slot, because a close could lose its records.
+        if self.link.ctx.client_kind != ClientKind::NotWaiting
+            && self.link.upstream.is_slot_recalled(shared)
+        {
+            self.is_slot_recalled = true;
             self.requests.drain(&self.link);
         }
         Ok(())
@@ -320,12 +327,10 @@ impl Session {
     /// Produce request. If the broker's request limit is known, that limit was already enforced and
     /// is not the cause.
     fn refine_close(&self, close: Close) -> Close {
-        let Link {
-            ctx, out, upstream, ..
-        } = &self.link;
+        let Link { ctx, out, .. } = &self.link;
         let close = match close {
             Close::Shutdown if self.is_at_old_address => Close::PortReassigned,
-            Close::Shutdown if upstream.is_slot_recalled(&ctx.shared) => Close::SlotRecalled,
+            Close::Shutdown if self.is_slot_recalled => Close::SlotRecalled,
             close => login::refine_close(ctx.login, close),
         };
         if ctx.shared.cluster.knows_frame_limit(ctx.node_id) {

@@ -217,6 +217,20 @@ async fn a_distant_broker_that_joins_later_recalls_the_borrowed_slots_once_none_
 }
 
 #[tokio::test(start_paused = true)]
+async fn congestion_on_the_link_to_a_near_broker_recalls_no_slot() {
+    let sidecar = Sidecar::new();
+    let mut holders = Vec::new();
+    for _ in 0..3 {
+        let mut consumer = sidecar.connect(0, 2).await;
+        assert!(sidecar.read(&mut consumer, 5, LIMITED_MS).await);
+        holders.push(consumer);
+    }
+    let mut delayed = sidecar.connect(0, 20).await;
+    assert!(!sidecar.read(&mut delayed, 10, 0).await);
+    assert_eq!(sidecar.recalls.get(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn slots_stay_free_while_a_distant_broker_restarts() {
     let mut sidecar = Sidecar::new();
     sidecar.connect(1, 40).await;

@@ -131,6 +131,14 @@ impl Scenario {
             .map_or(FAULTS_END + 120_000, ClaimPlan::deadline)
     }
 
+    /// Returns the time at which the last broker joins the cluster, unless it is there from the
+    /// start.
+    pub(super) fn joins_at(&self) -> Option<Time> {
+        let mut operations = self.operations.iter();
+        let (at, _) = operations.find(|(_, it)| matches!(it, Operation::JoinBroker(_)))?;
+        Some(*at)
+    }
+
     /// Returns the initial rules, followed by those of each reload.
     pub(super) fn all_rules(&self) -> impl Iterator<Item = &Rules> {
         let reloaded = self
@@ -138,7 +146,7 @@ impl Scenario {
             .iter()
             .filter_map(|(_, operation)| match operation {
                 Operation::Reload(rules) => Some(rules),
-                Operation::MoveBrokers(_) | Operation::Restart { .. } => None,
+                Operation::JoinBroker(_) | Operation::Restart { .. } => None,
             });
         std::iter::once(&self.rules).chain(reloaded)
     }
@@ -180,8 +188,8 @@ impl fmt::Display for Scenario {
 #[derive(Debug, Clone)]
 pub(super) enum Operation {
     Reload(Rules),
-    /// Gives the proxy's later connections to the brokers this path.
-    MoveBrokers(Path),
+    /// Lets the last broker join the cluster, and gives the proxy's later connections this path.
+    JoinBroker(Path),
     /// Drains the proxy, and starts a new one when it has stopped.
     Restart {
         drain_timeout_ms: u64,

@@ -144,6 +144,14 @@ impl Cluster {
 
     pub(super) fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
         let mut response = self.view().metadata(request);
+        if self
+            .world
+            .scenario
+            .joins_at()
+            .is_some_and(|at| self.world.now() < at)
+        {
+            response.brokers.pop();
+        }
         for topic in &mut response.topics {
             if request.include_topic_authorized_operations {
                 topic.topic_authorized_operations = i32::MAX;

@@ -4,7 +4,7 @@
 use super::{Finding, Run, megabytes};
 use crate::simulation::history::{Attempt, Session};
 use crate::simulation::run::SAMPLE_INTERVAL_MS;
-use crate::simulation::scenario::{Acks, FaultKind, Habit, Operation, Service};
+use crate::simulation::scenario::{Acks, FaultKind, Habit, Service};
 use crate::simulation::time::{NEVER, Time, seconds};
 
 /// The default `listener.idle_timeout`.
@@ -93,9 +93,10 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
         // clients.
         "address_learned" => has_any_fault(),
         "shutdown" => run.drain_of(session).is_some(),
-        "slot_recalled" => run.scenario.operations.iter().any(|(at, operation)| {
-            matches!(operation, Operation::MoveBrokers(_)) && session.period().contains(at)
-        }),
+        "slot_recalled" => {
+            let joins_at = run.scenario.joins_at();
+            plan.acks != Acks::None && joins_at.is_some_and(|at| session.period().contains(&at))
+        }
         "idle" => {
             let decided_at = session.closed_at.saturating_sub(REPORT_DELAY_MS);
             let last_read_at = session

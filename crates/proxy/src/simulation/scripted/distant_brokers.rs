@@ -87,11 +87,19 @@ fn a_near_consumer_gets_a_slot_only_if_it_is_faster_than_its_narrow_buffer() {
 }
 
 #[test]
-fn near_consumers_reconnect_once_to_give_their_slots_to_a_consumer_of_a_distant_broker() {
+fn near_consumers_give_their_slots_to_a_distant_broker_that_joins_unless_they_use_acks_0() {
     let fetch = |max_bytes| RequestPlan::Fetch { max_bytes };
-    let mut near = client(START, 10, fetch(8_000_000));
-    near.requests.push((START + 12_000, fetch(1000)));
+    let mut near = with_link(200_000_000, client(START, 10, fetch(8_000_000)));
+    let mut also_producing = near.clone();
+    also_producing.acks = Acks::None;
+    also_producing
+        .requests
+        .push((START + 3000, produce(1000, 1)));
+    for consumer in [&mut near, &mut also_producing] {
+        consumer.requests.push((START + 12_000, fetch(1000)));
+    }
     let mut distant = client(START + 5000, 2, fetch(8_000_000));
+    distant.group = 1;
     distant.requests.push((START + 9000, fetch(8_000_000)));
     distant.habit = Habit::StopReading {
         at: START + 8990,
@@ -102,14 +110,15 @@ fn near_consumers_reconnect_once_to_give_their_slots_to_a_consumer_of_a_distant_
         ..Path::LOCAL
     };
     let history = passes(&Scenario {
-        operations: vec![(START + 4000, Operation::MoveBrokers(far))],
-        ..sidecar(3, with_link(200_000_000, near), distant)
+        clients: vec![near.clone(), near, also_producing, distant],
+        operations: vec![(START + 4000, Operation::JoinBroker(far))],
+        ..Scenario::sidecar()
     });
     let sessions = history.sessions.iter();
     let recalled = sessions.filter(|session| session.close_reason == "slot_recalled");
     let mut clients = Vec::from_iter(recalled.map(|session| session.client));
     clients.sort_unstable();
-    assert_eq!(clients, [0, 1, 2]);
+    assert_eq!(clients, [0, 1]);
     let mut sockets = history.samples.iter().flat_map(|it| &it.socket_bytes);
     assert!(sockets.any(|(client, bytes)| *client == Some(3) && *bytes > 5 * MIB));
 }
