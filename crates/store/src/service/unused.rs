@@ -1,7 +1,7 @@
 //! Remembers the uploads that finished for a request that did not, so that its retry continues
 //! where it stopped.
 //!
-//! A retry's ticket has the time of the original upload. An erasure since then therefore covers it,
+//! A retry's ticket has the time of the original upload. Any later erasure therefore covers it,
 //! as it would have covered the ticket of the first attempt.
 
 use std::collections::HashMap;

@@ -33,7 +33,7 @@ fn producer(requests: impl IntoIterator<Item = RequestPlan>) -> ClientPlan {
     }
 }
 
-/// Returns a scenario in which the producer's broker fails every batch at first, and a copy takes
+/// Returns a scenario in which the producer's broker initially fails every batch, and a copy takes
 /// two seconds.
 fn outage(producer: ClientPlan) -> Scenario {
     let scenario = with_rule(WITH_PLACEHOLDER, alone(producer));
