@@ -140,12 +140,6 @@ await run({
     await picture(page, "member");
     await page.getByRole("link", { name: "too small for its main topic" }).first().click();
     await untilFocusedOnScreen(attention(page));
-    // Other tests' topics can push the member off the first page, which has no filter now.
-    await page.route("**/api/v1/topics*", async (route) => {
-      const json = await (await route.fetch()).json();
-      await route.fulfill({ json: { ...json, topics: json.topics.filter(({ topic }) => topic.startsWith("invoices")) } });
-    });
-    await refresh(page);
     await page.getByRole("link", { name: "too small for its main topic" }).first().click();
     await untilFocusedOnScreen(attention(page));
   },

@@ -2,20 +2,20 @@
 //! `sizegate probe` nor a large dead-letter record needs attention. The checks are in
 //! `tests/browser/attention.mjs`.
 
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, command};
+use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, command};
 
 use super::{BROWSING, assert_all_passed, connect, send};
 
 #[test]
 fn only_refusals_of_applications_need_attention() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let [main, member, refusing] =
         ["orders", "failed", "payments"].map(|name| kafka.topic(name, 1, &[]).name);
     let rules = format!(
         "rules: [{{name: orders, topics: [{main}, {refusing}], limits: {{record_bytes: 32KiB}}}}]\n\
          families: {{detect: false, members: [{{main: {main}, dead_letter: [{member}]}}]}}"
     );
-    let sizegate = Sizegate::start(kafka, &rules);
+    let sizegate = Sizegate::start(&kafka, &rules);
     let probed = command::sizegate(
         &["probe", "--like", &main, "--through", &sizegate.bootstrap()],
         &format!(

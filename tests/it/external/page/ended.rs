@@ -2,15 +2,17 @@
 //! in `tests/browser/ended.mjs`.
 
 use sizegate_test_support::admin::fetch_stored;
-use sizegate_test_support::{HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, Sizegate, eventually};
+use sizegate_test_support::{
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, eventually,
+};
 
 use super::{BROWSING, assert_all_passed, connect, send};
 
 #[test]
 fn a_consumer_that_was_stuck_needs_attention_for_ten_minutes() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let topic = kafka.topic("ended", 1, &[]).name;
-    let sizegate = Sizegate::start(kafka, "");
+    let sizegate = Sizegate::start(&kafka, "");
     let mut client = connect(&sizegate, "shop", "librdkafka", "2.16.1");
     assert_eq!(send(&mut client, &topic, &[300_000]), [0]);
     eventually(HANG_TIMEOUT, "the consumer is stuck", || {

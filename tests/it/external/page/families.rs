@@ -2,13 +2,15 @@
 //! `tests/browser/families.mjs`.
 
 use sizegate_protocol::vocabulary::Codec;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, batch};
+use sizegate_test_support::{
+    Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, batch,
+};
 
 use super::{BROWSING, NO_TIME, assert_all_passed, connect};
 
 #[test]
 fn a_familys_batch_limit_is_compared_with_one_record_and_a_member_only_reports() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let [burst, member, shared] =
         ["burst", "failed", "shared"].map(|name| kafka.topic(name, 1, &[]));
     let [observed, compressed] = ["observed", "compressed"]
@@ -31,7 +33,7 @@ fn a_familys_batch_limit_is_compared_with_one_record_and_a_member_only_reports()
         compressed.name,
         families.join(", ")
     );
-    let sizegate = Sizegate::start(kafka, &yaml);
+    let sizegate = Sizegate::start(&kafka, &yaml);
     let mut client = connect(&sizegate, "shop", "librdkafka", "2.16.1");
     for (topic, records, bytes, codec) in [
         (&burst, 50, 19_950, Codec::None),

@@ -1,14 +1,16 @@
 //! Tests that the page ranks refusal groups by harm and counts diverted records. The checks are in
 //! `tests/browser/harm.mjs`.
 
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch};
+use sizegate_test_support::{
+    Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+};
 
 use super::{BROWSING, NO_TIME, assert_all_passed, connect, send};
 
 #[test]
 fn lost_records_rank_first_and_diverted_records_are_counted() {
     const LARGE: usize = 40_000;
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let [noisy, lossy, logs, side] =
         ["noisy", "lossy", "logs", "side"].map(|name| kafka.topic(name, 1, &[]));
     let rules = format!(
@@ -16,7 +18,7 @@ fn lost_records_rank_first_and_diverted_records_are_counted() {
          rules: [{{name: logs, topics: [{}], action: divert, divert: {{topic: {}}}}}]",
         logs.name, side.name
     );
-    let sizegate = Sizegate::start(kafka, &rules);
+    let sizegate = Sizegate::start(&kafka, &rules);
     let client = |id: &str| connect(&sizegate, id, "librdkafka", "2.16.1");
     let send_batch = |topic: &Topic, values: &[usize]| {
         let records = batch(values.iter().map(|bytes| Record::random(*bytes, 1)));

@@ -35,7 +35,7 @@ fn scan(sizegate: &Sizegate, topic: &str) -> i16 {
 
 #[test]
 fn a_broken_store_is_named_in_every_view_until_it_works_again() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let [topic, fallback] = ["documents", "fallback"].map(|stem| kafka.topic(stem, 1, &[]).name);
     let folder = tempfile::tempdir().unwrap();
     let store = folder.path().join("store");
@@ -46,7 +46,7 @@ fn a_broken_store_is_named_in_every_view_until_it_works_again() {
          rules: [{{name: documents, topics: [{topic}], action: offload, offload: {{above: 32KiB}}}}]",
         "s".repeat(32)
     );
-    let sizegate = Sizegate::start(kafka, &yaml);
+    let sizegate = Sizegate::start(&kafka, &yaml);
     assert_eq!(
         send(
             &mut connect(&sizegate, "other", "librdkafka", "2.16.1"),
@@ -107,10 +107,10 @@ fn a_side_topic_without_a_leader_is_named_in_every_view_until_it_has_one() {
 
 #[test]
 fn slow_and_killed_replicas_make_every_view_incomplete_and_a_slow_own_address_does_not() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let topic = kafka.topic("replicated", 1, &[]).name;
-    let mut here = Sizegate::start(kafka, "");
-    let mut there = Sizegate::start(kafka, "");
+    let mut here = Sizegate::start(&kafka, "");
+    let mut there = Sizegate::start(&kafka, "");
     let own = StoreLink::start(here.admin().port());
     let peer = there.admin().to_string();
     let config = here.process().dir().join("sizegate.yaml");

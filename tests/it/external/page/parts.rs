@@ -136,7 +136,7 @@ fn a_stale_password_is_blamed_on_the_control_plane_and_the_settings_but_not_on_t
 
 #[test]
 fn a_broken_reference_store_stays_failing_while_the_main_store_takes_writes() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let brief = kafka
         .topic("brief", 1, &[("retention.ms", "86400000")])
         .name;
@@ -148,7 +148,7 @@ fn a_broken_reference_store_stays_failing_while_the_main_store_takes_writes() {
     let more =
         format!("retention: 30d, reference_store: '{name}', fallback: {{topic: {fallback}}}");
     let sizegate = Sizegate::start(
-        kafka,
+        &kafka,
         &offloading(&store, &more, &format!("{brief}, {kept}")),
     );
     let mut other = connect(&sizegate, "other", "librdkafka", "2.16.1");
@@ -180,7 +180,7 @@ fn a_broken_reference_store_stays_failing_while_the_main_store_takes_writes() {
 
 #[test]
 fn the_failure_of_a_missing_side_topic_ends_with_its_creation() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let logs = kafka.topic("logs", 1, &[]).name;
     let side = unique("side");
     let sizegate = Sizegate::builder(&kafka.bootstrap())
@@ -201,12 +201,11 @@ fn the_failure_of_a_missing_side_topic_ends_with_its_creation() {
     assert_eq!(code, 0, "{text}");
     watcher.show("repaired");
     watcher.finish();
-    kafka.delete_topic(&side);
 }
 
 #[test]
 fn the_failure_of_a_compacted_side_topic_ends_with_its_compaction() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let logs = kafka.topic("logs", 1, &[]).name;
     let side = kafka
         .topic("side", 1, &[("cleanup.policy", "compact")])
@@ -229,13 +228,13 @@ fn the_failure_of_a_compacted_side_topic_ends_with_its_compaction() {
 
 #[test]
 fn the_failure_of_a_store_ends_with_the_rule_that_offloads() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let topic = kafka
         .topic("brief", 1, &[("retention.ms", "86400000")])
         .name;
     let folder = tempfile::tempdir().unwrap();
     let [store, away] = ["store", "away"].map(|it| folder.path().join(it));
-    let mut sizegate = Sizegate::start(kafka, &offloading(&store, "retention: 30d", &topic));
+    let mut sizegate = Sizegate::start(&kafka, &offloading(&store, "retention: 30d", &topic));
     assert_eq!(scan(&sizegate, &topic), 0);
     fs::rename(&store, &away).unwrap();
     fs::write(&store, "").unwrap();
@@ -256,7 +255,8 @@ fn the_failure_of_a_store_ends_with_the_rule_that_offloads() {
 
 #[test]
 fn a_rejected_reload_degrades_the_status_but_not_the_readiness() {
-    let mut sizegate = Sizegate::start(Kafka::shared(LATEST_KAFKA), "");
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+    let mut sizegate = Sizegate::start(&kafka, "");
     let config = sizegate.process().dir().join("sizegate.yaml");
     let good = fs::read_to_string(&config).unwrap();
     let watcher = Watcher::open(&sizegate, "reload", &[]);

@@ -3,17 +3,19 @@
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, batch};
+use sizegate_test_support::{
+    Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, batch,
+};
 
 use super::{BROWSING, NO_TIME, assert_all_passed, connect};
 
 #[test]
 fn sampled_sizes_are_marked_and_exact_ones_are_not() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let [exact, sampled, unmeasured, unruled] =
         ["exact", "sampled", "unmeasured", "unruled"].map(|name| kafka.topic(name, 1, &[]));
     let yaml = "rules: [{name: large, topics: ['exact*', 'sampled*', 'unmeasured*'], limits: {record_bytes: 4MiB, value_bytes: 4MiB}}]";
-    let sizegate = Sizegate::start(kafka, yaml);
+    let sizegate = Sizegate::start(&kafka, yaml);
     let mut client = connect(&sizegate, "shop", "librdkafka", "2.16.1");
     // Each batch is large enough for an extra sample.
     for (topic, records, bytes) in [

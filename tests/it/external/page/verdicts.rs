@@ -3,13 +3,15 @@
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::inspect::make;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, batch};
+use sizegate_test_support::{
+    Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, batch,
+};
 
 use super::{BROWSING, assert_all_passed, connect};
 
 #[test]
 fn a_lower_bound_keeps_its_verdict_and_a_small_neighbour_is_not_called_accepted() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let actions = ["reject", "divert", "offload", "observe"];
     let topics = actions.map(|name| kafka.topic(name, 1, &[]));
     let side = kafka
@@ -24,7 +26,7 @@ fn a_lower_bound_keeps_its_verdict_and_a_small_neighbour_is_not_called_accepted(
         store.path().display(),
         "s".repeat(32)
     );
-    let sizegate = Sizegate::start(kafka, &yaml);
+    let sizegate = Sizegate::start(&kafka, &yaml);
     let records = batch([1_000, 3_000_000].map(|bytes| Record::value(make::text(1, bytes))));
     let part = Part::new(&topics[0], records.codec(Codec::Zstd).build());
     let refused = connect(&sizegate, "shop", "sarama", "1.46.0")

@@ -2,13 +2,12 @@
 //! own traffic with kcat.
 
 use sizegate_test_support::programs::script;
-use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate};
+use sizegate_test_support::{Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate};
 
 use super::{BROWSING, assert_all_passed};
 
 /// Runs a script against a proxy that has a topic for each action, and `fillers` more.
-fn browse(file: &str, fillers: usize, checks: usize) {
-    let kafka = Kafka::shared(LATEST_KAFKA);
+fn browse(kafka: &Kafka, file: &str, fillers: usize, checks: usize) {
     let stems = ["strict", "logs", "side", "scans", "fallback", "watched"];
     let topics = stems.map(|stem| kafka.topic(stem, 1, &[]).name);
     let [strict, logs, side, scans, fallback, watched] = &topics;
@@ -43,30 +42,33 @@ fn browse(file: &str, fillers: usize, checks: usize) {
 
 #[test]
 fn explain_answers_the_question_in_the_form_and_the_address() {
-    browse("questions.mjs", 0, 10);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+    browse(&kafka, "questions.mjs", 0, 10);
 }
 
 #[test]
 fn the_lists_lead_to_their_targets_and_keep_the_readers_place() {
-    browse("reading.mjs", 55, 11);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+    browse(&kafka, "reading.mjs", 55, 11);
 }
 
 #[test]
 fn failed_requests_a_failing_store_and_a_failed_reload_are_shown() {
-    browse("incidents.mjs", 0, 5);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+    browse(&kafka, "incidents.mjs", 0, 5);
 }
 
 #[test]
 fn explain_keeps_what_was_entered_and_marks_each_mistake() {
-    browse("mistakes.mjs", 0, 7);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+    browse(&kafka, "mistakes.mjs", 0, 7);
 }
 
 #[test]
 fn the_lists_rank_like_the_alerts_and_stay_in_place() {
     // A dead-letter topic that is smaller than its main topic gives an alert with fixes.
-    let kafka = Kafka::shared(LATEST_KAFKA);
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let main = kafka.topic("invoices", 1, &[("max.message.bytes", "2000000")]);
-    let member = kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, &[]);
-    browse("steadiness.mjs", 1, 12);
-    kafka.delete_topic(&member.name);
+    kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, &[]);
+    browse(&kafka, "steadiness.mjs", 1, 12);
 }
