@@ -57,9 +57,13 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     }
 }
 
-/// Updates the margins once, and logs the topics that join `short`. Returns `None` if no topic is
-/// known or the cluster could not be read.
+/// Updates the margins once, and logs the topics that join `short`. Returns `None` if the topics
+/// or their families are not known yet, or the cluster could not be read.
 async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
+    // A topic is logged only once, and its warning depends on whether it is a family member.
+    if !shared.grouped.initialized() {
+        return None;
+    }
     let policy = shared.policy.load_full();
     let claims = shared.claims.as_ref()?;
     let topics = shared.cluster.topics();
