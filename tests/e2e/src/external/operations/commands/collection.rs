@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 
 use kafka_protocol::messages::ApiKey;
 use serde_json::Value;
-use sizegate_test_support::admin::{assign_replicas, delete_records, leader};
+use sizegate_test_support::admin::{assign_replicas, delete_records, leader, log_end_offset};
 use sizegate_test_support::command::{CommandOutput, sizegate};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
@@ -151,6 +151,12 @@ fn no_referenced_object_is_moved_while_leaders_change_and_connections_are_limite
         collector.join().unwrap()
     });
 
+    for Topic { name, .. } in &topics {
+        eventually(HANG_TIMEOUT, "the last ticket is replicated", || {
+            let log_end = log_end_offset(&kafka.bootstrap(), name, 0);
+            (kafka.latest_offset(name, 0) == log_end).then_some(())
+        });
+    }
     // If a run moved a referenced object to the trash, a later run would restore it.
     let last = collect(&taps, &yaml);
     assert_eq!(last.code, 0, "{last:?}");
