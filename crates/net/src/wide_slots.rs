@@ -16,9 +16,7 @@
 
 mod distances;
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use sizegate_config::describe_wide_slots;
@@ -41,6 +39,9 @@ const SAMPLE_BYTES: u64 = 6 << 20;
 const SAMPLE_RESPONSES: u32 = 2;
 /// The fraction of a narrow buffer that one round trip carries, as measured in `benches/README.md`.
 const WINDOW_SHARE: f64 = 0.85;
+/// The time for recalled connections to close, which takes one Fetch and at most two seconds. After
+/// it, a distant connection without a slot causes the usual warning.
+const RECALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The slots of a process.
 #[derive(Debug)]
@@ -51,7 +52,7 @@ pub struct WideSlots {
     distances: Distances,
     /// Each borrowed slot holds a clone.
     loans: Arc<()>,
-    are_loans_recalled: AtomicBool,
+    recalled_at: OnceLock<Instant>,
     warning: Once,
 }
 
@@ -117,7 +118,7 @@ impl WideSlots {
             narrow_bytes,
             distances: Distances::new(connector),
             loans: Arc::new(()),
-            are_loans_recalled: AtomicBool::new(false),
+            recalled_at: OnceLock::new(),
             warning: Once::new(),
         }
     }
@@ -133,9 +134,10 @@ impl WideSlots {
     }
 
     /// Returns whether a connection must close, because a distant one needs its slot.
+    #[inline]
     pub fn is_recalled(&self, window: &ReceiveWindow) -> bool {
         let is_borrowed = matches!(window, ReceiveWindow::Wide(slot) if slot.loan.is_some());
-        is_borrowed && self.are_loans_recalled.load(Relaxed)
+        is_borrowed && self.recalled_at.get().is_some()
     }
 
     /// Widens a narrow socket if a response of `response_bytes` exceeds its buffer and the
@@ -195,7 +197,7 @@ impl WideSlots {
             return self.claim_for_distant(stream, round_trip);
         }
         if sample.is_some_and(|sample| self.has_buffer_limited(sample, round_trip))
-            && !self.are_loans_recalled.load(Relaxed)
+            && self.recalled_at.get().is_none()
             && self.free.available_permits() > 0
             && self.distances.are_all_near(&brokers().live)
             && let Ok(permit) = Arc::clone(&self.free).try_acquire_owned()
@@ -220,20 +222,27 @@ impl WideSlots {
     }
 
     /// Returns whether only borrowed slots keep a connection to this distant broker from having
-    /// one.
+    /// one, and a recall can still free them.
     fn needs_recall_for(&self, node_id: i32) -> bool {
+        if self
+            .recalled_at
+            .get()
+            .is_some_and(|at| at.elapsed() >= RECALL_TIMEOUT)
+        {
+            return false;
+        }
         let has_loans = Arc::strong_count(&self.loans) > 1;
         has_loans && self.free.available_permits() == 0 && !self.distances.was_ever_near(node_id)
     }
 
     fn recall_loans(&self, round_trip: Duration, on_recall: impl FnOnce()) {
-        let were_recalled = self.are_loans_recalled.swap(true, Relaxed);
+        let were_recalled = self.recalled_at.set(Instant::now()).is_err();
         if were_recalled {
             return;
         }
         tracing::info!(
             "a consumer of a broker {} ms away needs a wide slot, so the consumers of near brokers that hold one must \
-             reconnect, and get none until a restart (see docs/performance.md#socket-buffers)",
+             reconnect unless they have used acks=0, and get none until a restart (see docs/performance.md#socket-buffers)",
             round_trip.as_millis()
         );
         on_recall();

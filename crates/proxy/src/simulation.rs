@@ -19,6 +19,7 @@
 //! order of a hash map.
 
 mod broker;
+mod captured_log;
 mod checks;
 mod client;
 mod distance;

@@ -144,6 +144,9 @@ impl Session {
                 Ok(false) => break,
             }
         }
+        if self.link.upstream.is_slot_recalled(&self.link.ctx.shared) {
+            self.follow_recall();
+        }
         // A client that has half-closed and a drain both wait until every response is written to
         // its last byte.
         if self.requests.is_ending(&self.link) && self.waiting_on() == WaitingOn::Nothing {
@@ -152,8 +155,8 @@ impl Session {
         self.poll_timers(cx)
     }
 
-    /// Ends the session if it no longer leads to the broker that its client has addressed, an ACL
-    /// now denies the client, or its wide slot is recalled.
+    /// Ends the session if it no longer leads to the broker that its client has addressed, or an
+    /// ACL now denies the client.
     #[cold]
     fn check_route(&mut self, cx: &mut task::Context<'_>) -> Result<(), Close> {
         self.route_watch.rearm(cx);
@@ -169,14 +172,19 @@ impl Session {
             self.is_at_old_address = true;
             self.requests.drain(&self.link);
         }
-        // A client that has used `acks=0` keeps its slot, because a close could lose its records.
-        if self.link.ctx.client_kind != ClientKind::NotWaiting
-            && self.link.upstream.is_slot_recalled(shared)
-        {
+        Ok(())
+    }
+
+    /// Starts a drain to free the wide slot, unless the client has used `acks=0`, whose records a
+    /// close could lose. A drain reads no further requests, so it starts only once the broker has
+    /// answered. A client that starts to use `acks=0` during a long Fetch is then noticed.
+    #[cold]
+    fn follow_recall(&mut self) {
+        let is_answered = matches!(self.waiting_on(), WaitingOn::Client | WaitingOn::Nothing);
+        if is_answered && self.link.ctx.client_kind != ClientKind::NotWaiting {
             self.is_slot_recalled = true;
             self.requests.drain(&self.link);
         }
-        Ok(())
     }
 
     /// Charges the session's state to the budget. The topic cache only saves time, so it is dropped

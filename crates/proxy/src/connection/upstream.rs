@@ -198,6 +198,7 @@ impl Upstream {
     }
 
     /// Returns whether a connection to a distant broker needs this one's wide slot.
+    #[inline]
     pub(super) fn is_slot_recalled(&self, shared: &Shared) -> bool {
         let slots = shared.wide_slots.as_ref();
         slots.is_some_and(|slots| slots.is_recalled(&self.window))

@@ -1,11 +1,10 @@
 //! Tests the wide slots and their warning with distant brokers, whose distance a loopback socket
 //! cannot have.
 
-use std::io::Read as _;
-
 use sizegate_config::HostPort;
 use sizegate_net::{Brokers, ReceiveWindow};
 
+use super::captured_log::CapturedLog;
 use super::network::{Host, Network, Path};
 use super::time::Clock;
 use crate::testing::shared;
@@ -18,9 +17,7 @@ async fn slots(
     connections: usize,
     response_bytes: usize,
 ) -> ([usize; 3], Vec<String>) {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
-    let _guard = tracing::subscriber::set_default(subscriber.finish());
+    let log = CapturedLog::start();
     let network = Network::new(Clock::start());
     let shared = shared(&format!("memory: {{{memory}}}"));
     let _broker = network.listen(([10, 0, 0, 1], 9092).into(), Host::PEER);
@@ -52,12 +49,7 @@ async fn slots(
         drop(windows);
         assert_eq!(slots.in_use(), 0);
     }
-    let mut text = String::new();
-    log.as_file().read_to_string(&mut text).unwrap();
-    let lines = text
-        .lines()
-        .filter(|line| line.contains("memory.socket_buffer"));
-    (in_use, lines.map(str::to_owned).collect())
+    (in_use, log.lines_with("memory.socket_buffer"))
 }
 
 #[tokio::test(start_paused = true)]

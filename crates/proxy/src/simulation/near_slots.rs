@@ -9,6 +9,7 @@ use sizegate_config::HostPort;
 use sizegate_net::simulation::Listener as _;
 use sizegate_net::{Brokers, ReceiveWindow, Stream, WideSlots};
 
+use super::captured_log::CapturedLog;
 use super::network::{Block, Host, Listener, Network, Path};
 use super::time::Clock;
 use crate::shared::Shared;
@@ -214,6 +215,25 @@ async fn a_distant_broker_that_joins_later_recalls_the_borrowed_slots_once_none_
     sidecar.connect(1, 2).await;
     let mut reconnected = sidecar.connect(0, 2).await;
     assert!(!sidecar.read(&mut reconnected, 50, LIMITED_MS).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_warns_if_the_recalled_slots_are_not_returned_within_ten_seconds() {
+    let log = CapturedLog::start();
+    let warnings = || log.lines_with("none of the 3 wide slots is free").len();
+    let mut sidecar = Sidecar::new();
+    sidecar.live.pop();
+    let mut holders = Vec::new();
+    for _ in 0..3 {
+        let mut consumer = sidecar.connect(0, 2).await;
+        assert!(sidecar.read(&mut consumer, 5, LIMITED_MS).await);
+        holders.push(consumer);
+    }
+    let mut distant = sidecar.connect(1, 60).await;
+    assert!(!sidecar.read(&mut distant, 10, 1000).await);
+    assert_eq!(warnings(), 0);
+    assert!(!sidecar.read(&mut distant, 1, 0).await);
+    assert_eq!(warnings(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -86,15 +86,18 @@ fn a_near_consumer_gets_a_slot_only_if_it_is_faster_than_its_narrow_buffer() {
     assert_eq!(wide_sockets(&near_consumer(30_000_000)), 0);
 }
 
-#[test]
-fn near_consumers_give_their_slots_to_a_distant_broker_that_joins_unless_they_use_acks_0() {
+/// Returns a run in which a distant consumer arrives after 5 s, when three near ones hold every
+/// slot and wait for a slow Fetch. The third starts to produce with `acks=0` at this time.
+fn recall(produces_at: Time) -> History {
     let fetch = |max_bytes| RequestPlan::Fetch { max_bytes };
     let mut near = with_link(200_000_000, client(START, 10, fetch(8_000_000)));
+    near.requests.push((START + 4900, fetch(1000)));
     let mut also_producing = near.clone();
     also_producing.acks = Acks::None;
     also_producing
         .requests
-        .push((START + 3000, produce(1000, 1)));
+        .push((produces_at, produce(1000, 1)));
+    also_producing.requests.sort_by_key(|(at, _)| *at);
     for consumer in [&mut near, &mut also_producing] {
         consumer.requests.push((START + 12_000, fetch(1000)));
     }
@@ -109,16 +112,29 @@ fn near_consumers_give_their_slots_to_a_distant_broker_that_joins_unless_they_us
         delay_ms: 10,
         ..Path::LOCAL
     };
-    let history = passes(&Scenario {
+    passes(&Scenario {
         clients: vec![near.clone(), near, also_producing, distant],
+        faults: vec![Fault {
+            broker: 0,
+            kind: FaultKind::Slow { delay_ms: 1500 },
+            period: START + 4800..=START + 4950,
+        }],
         operations: vec![(START + 4000, Operation::JoinBroker(far))],
         ..Scenario::sidecar()
-    });
-    let sessions = history.sessions.iter();
-    let recalled = sessions.filter(|session| session.close_reason == "slot_recalled");
-    let mut clients = Vec::from_iter(recalled.map(|session| session.client));
-    clients.sort_unstable();
-    assert_eq!(clients, [0, 1]);
-    let mut sockets = history.samples.iter().flat_map(|it| &it.socket_bytes);
-    assert!(sockets.any(|(client, bytes)| *client == Some(3) && *bytes > 5 * MIB));
+    })
+}
+
+#[test]
+fn near_consumers_give_their_slots_to_a_distant_broker_that_joins_unless_they_use_acks_0() {
+    // The second time is between the recall and the response to the slow Fetch.
+    for produces_at in [START + 3000, START + 5800] {
+        let history = recall(produces_at);
+        let sessions = history.sessions.iter();
+        let recalled = sessions.filter(|session| session.close_reason == "slot_recalled");
+        let mut clients = Vec::from_iter(recalled.map(|session| session.client));
+        clients.sort_unstable();
+        assert_eq!(clients, [0, 1], "{produces_at}");
+        let mut sockets = history.samples.iter().flat_map(|it| &it.socket_bytes);
+        assert!(sockets.any(|(client, bytes)| *client == Some(3) && *bytes > 5 * MIB));
+    }
 }
