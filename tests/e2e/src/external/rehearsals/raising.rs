@@ -19,6 +19,8 @@ use crate::external::advice::explain::changes::merge;
 use crate::trust::claim_check;
 
 const LARGE_BYTES: usize = 5_000_000;
+/// The length into which sizegate fits the text of a refusal.
+const MAX_MESSAGE_TEXT_BYTES: usize = 1024;
 
 /// A producer that writes to two topics: `topic`, which has the large values, and `other_topic`.
 /// Both topics share one rule.
@@ -175,35 +177,35 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
             refusals.as_array().filter(|all| !all.is_empty()).cloned()
         });
         for refusal in refusals {
-            let rule = [
-                &*format!("{subject} also sizes batches"),
-                "give the topic with large records a producer of its own",
-                "Raise that topic's max.message.bytes to the same size",
-                "uncompressed_bytes too, in a copy of the rule for that topic alone.",
-            ]
-            .map(str::to_owned);
-            // The warning about franz-go's other records leaves no room for the rule, which
-            // `explain` then states.
+            let text = refusal["text"].as_str().unwrap();
+            let rule = format!(
+                "{subject} also sizes batches, so give the topic with large records a producer of its own. \
+                 Raise that topic's max.message.bytes to the same size, after its family's members. \
+                 Raise any batch_bytes or uncompressed_bytes too, in a copy of the rule for that topic alone."
+            );
+            if text.contains(&rule) {
+                continue;
+            }
+            // The warning about franz-go's other records can leave no room for the rule, which
+            // `explain` then states. The room depends on the records that the batch holds.
+            assert_eq!(client, Client::FranzGo, "{refusal:#}");
             let lead = if refusal["topic"] == setup.topic {
                 "Offloading cannot shrink small records. For the remedy,"
+            } else if text.contains("Not all records were measured.") {
+                // A fast machine fills the batch beyond what sizegate decodes for a refusal.
+                "(ProducerBatchMaxBytesFn) if it has no large records, and shrink any record that is too large on its own. Otherwise,"
             } else {
                 "(ProducerBatchMaxBytesFn) if it has no large records. Otherwise,"
             };
-            let reference = [
+            let reference = "run sizegate explain --error with this message.";
+            for words in [
                 "franz-go also fails the records that wait behind this batch",
-                &format!("{lead} run sizegate explain --error with this"),
-            ]
-            .map(str::to_owned);
-            for words in if client == Client::FranzGo {
-                &reference[..]
-            } else {
-                &rule
-            } {
-                assert!(
-                    refusal["text"].to_string().contains(words),
-                    "{words}: {refusal:#}"
-                );
+                &format!("{lead} {reference}"),
+            ] {
+                assert!(text.contains(words), "{words}: {refusal:#}");
             }
+            let bytes_with_rule = text.len() - reference.len() + rule.len();
+            assert!(bytes_with_rule > MAX_MESSAGE_TEXT_BYTES, "{refusal:#}");
         }
 
         let mut setup = Setup::new(client);
