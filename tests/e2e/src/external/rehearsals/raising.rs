@@ -178,6 +178,10 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
         });
         for refusal in refusals {
             let text = refusal["text"].as_str().unwrap();
+            if client == Client::FranzGo {
+                let warning = "franz-go also fails the records that wait behind this batch";
+                assert!(text.contains(warning), "{refusal:#}");
+            }
             let rule = format!(
                 "{subject} also sizes batches, so give the topic with large records a producer of its own. \
                  Raise that topic's max.message.bytes to the same size, after its family's members. \
@@ -198,12 +202,8 @@ fn the_rule_in_a_refusal_delivers_large_values_and_every_small_record() {
                 "(ProducerBatchMaxBytesFn) if it has no large records. Otherwise,"
             };
             let reference = "run sizegate explain --error with this message.";
-            for words in [
-                "franz-go also fails the records that wait behind this batch",
-                &format!("{lead} {reference}"),
-            ] {
-                assert!(text.contains(words), "{words}: {refusal:#}");
-            }
+            let words = format!("{lead} {reference}");
+            assert!(text.contains(&words), "{words}: {refusal:#}");
             let bytes_with_rule = text.len() - reference.len() + rule.len();
             assert!(bytes_with_rule > MAX_MESSAGE_TEXT_BYTES, "{refusal:#}");
         }
