@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 use sizegate_config::{Config, HostPort};
 use sizegate_protocol::text::printable;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
@@ -27,7 +27,7 @@ pub(crate) struct SharedTopology {
     /// A copy of the live brokers' ids, for readers that must not take a lock.
     pub(crate) node_ids: ArcSwap<Vec<i32>>,
     /// Signals that a broker joined, left or changed its address, or that the replica has moved.
-    pub(crate) changed: watch::Sender<()>,
+    pub(crate) changed: Arc<Notify>,
     /// Starts the next probe of the bootstrap servers early.
     pub(crate) probe_now: Notify,
     /// Whether the control plane uses another listener than the clients.
@@ -45,7 +45,7 @@ impl SharedTopology {
                 clients,
             )),
             node_ids: ArcSwap::default(),
-            changed: watch::Sender::new(()),
+            changed: Arc::default(),
             probe_now: Notify::new(),
             has_own_listener,
         }
@@ -134,7 +134,7 @@ impl ControlPlane {
                     .store(Arc::new(topology.node_ids().to_vec()));
                 self.status.nodes(topology.node_ids());
                 // This wakes the sessions, which close if they are obsolete or at an old address.
-                self.topology.changed.send_replace(());
+                self.topology.changed.notify_waiters();
                 self.health.check_now.notify_one();
             }
             Action::Refresh => self.refresh_now.notify_one(),

@@ -4,10 +4,11 @@
 //! Invariant: if the control plane has a listener of its own, no address of that listener is
 //! returned here, and no address that is learned here reaches the control plane.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_config::HostPort;
-use tokio::sync::watch;
+use tokio::sync::futures::OwnedNotified;
 
 use crate::clock;
 use crate::handle::Cluster;
@@ -24,16 +25,16 @@ impl Cluster {
         self.0.control_plane.registry.node_count()
     }
 
-    /// Returns a receiver that is notified when a broker joins, leaves or changes its address, and
-    /// when the replica moves to another cluster.
-    pub fn watch_nodes(&self) -> watch::Receiver<()> {
-        self.0.control_plane.topology.changed.subscribe()
+    /// Returns a future that completes once a broker has joined, left or changed its address, or
+    /// the replica has moved to another cluster. Every change after this call counts.
+    pub fn next_change(&self) -> OwnedNotified {
+        Arc::clone(&self.0.control_plane.topology.changed).notified_owned()
     }
 
-    /// Notifies every receiver of [`Cluster::watch_nodes`], so that each session checks whether it
+    /// Completes every future of [`Cluster::next_change`], so that each session checks whether it
     /// may continue.
     pub fn wake_sessions(&self) {
-        self.0.control_plane.topology.changed.send_replace(());
+        self.0.control_plane.topology.changed.notify_waiters();
     }
 
     /// Returns the cached address at which clients' connections reach a broker.

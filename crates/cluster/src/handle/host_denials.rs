@@ -39,6 +39,6 @@ impl Cluster {
         control_plane.host_denials.reload(config);
         // Every session checks its client again, because it may have been admitted while the ACLs
         // were ignored.
-        control_plane.topology.changed.send_replace(());
+        control_plane.topology.changed.notify_waiters();
     }
 }

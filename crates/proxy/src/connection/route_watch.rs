@@ -1,9 +1,7 @@
 //! Wakes a session when the brokers change, and tells it whether its port still stands for its
 //! broker.
 //!
-//! Invariant: every wake-up counts as a change, so that the session registers its waker again. The
-//! channel also wakes a session without a new change, if that registers while the sender is still
-//! waking the others.
+//! Invariant: every wake-up counts as a change, so that the session registers its waker again.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,8 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
-use tokio::sync::watch;
-use tokio::task::coop::unconstrained;
+use tokio::sync::futures::OwnedNotified;
 
 use crate::advertised::Route;
 use crate::shared::Shared;
@@ -23,9 +20,8 @@ pub(super) struct RouteWatch {
     port: Route,
     /// The broker that the port stood for first.
     owner: Option<i32>,
-    changes: watch::Receiver<()>,
-    /// Keeps `signal` registered with the channel.
-    wake: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// Keeps `signal` registered for the next change.
+    change: Option<Pin<Box<OwnedNotified>>>,
     signal: Option<Arc<Signal>>,
 }
 
@@ -45,12 +41,11 @@ impl Wake for Signal {
 impl RouteWatch {
     /// Creates a watch whose first check reports a change, because the brokers may have changed
     /// since `owner` was resolved.
-    pub(super) fn new(changes: watch::Receiver<()>, port: Route, owner: Option<i32>) -> Self {
+    pub(super) fn new(port: Route, owner: Option<i32>) -> Self {
         Self {
             port,
             owner,
-            changes,
-            wake: None,
+            change: None,
             signal: None,
         }
     }
@@ -64,19 +59,14 @@ impl RouteWatch {
     }
 
     /// Lets the next change wake the task.
-    pub(super) fn rearm(&mut self, cx: &mut Context<'_>) {
-        self.changes.mark_unchanged();
-        let mut changes = self.changes.clone();
-        // The future is polled only once, so it must not yield before it has registered the waker.
-        let changed = unconstrained(async move { drop(changes.changed().await) });
-        let wake = self.wake.insert(Box::pin(changed));
+    pub(super) fn rearm(&mut self, change: OwnedNotified, cx: &mut Context<'_>) {
+        let change = self.change.insert(Box::pin(change));
         let signal = self.signal.insert(Arc::new(Signal {
             is_raised: AtomicBool::new(false),
             task: cx.waker().clone(),
         }));
         let waker = Waker::from(Arc::clone(signal));
-        // The session keeps the sender alive, so only a change completes the future.
-        if wake
+        if change
             .as_mut()
             .poll(&mut Context::from_waker(&waker))
             .is_ready()
@@ -95,12 +85,14 @@ impl RouteWatch {
 #[cfg(test)]
 mod tests {
     use parking_lot::Mutex;
+    use tokio::sync::Notify;
 
     use super::*;
 
     /// An idle session, which runs only when it is woken.
     struct Idle {
         watch: Mutex<RouteWatch>,
+        changed: Arc<Notify>,
         is_woken: AtomicBool,
         /// Makes the next wake-up run the session at once, as another worker does while the sender
         /// is still waking others.
@@ -114,7 +106,8 @@ mod tests {
             let waker = Waker::from(Arc::clone(self));
             let has_changed = self.is_woken.swap(false, Ordering::Relaxed) && watch.has_changed();
             if has_changed {
-                watch.rearm(&mut Context::from_waker(&waker));
+                let change = Arc::clone(&self.changed).notified_owned();
+                watch.rearm(change, &mut Context::from_waker(&waker));
             }
             has_changed
         }
@@ -131,21 +124,17 @@ mod tests {
 
     #[test]
     fn a_session_that_runs_while_a_change_is_being_announced_is_woken_by_the_next() {
-        // Tokio puts a waiter into one of eight lists at random, and wakes the lists in turn. In
-        // about half of the rounds, the session joins a list that has yet to be woken.
-        for round in 0..100 {
-            let (sender, changes) = watch::channel(());
-            let session = Arc::new(Idle {
-                watch: Mutex::new(RouteWatch::new(changes, Route::Bootstrap, None)),
-                is_woken: AtomicBool::new(true),
-                runs_at_once: AtomicBool::new(true),
-            });
-            assert!(session.run());
-            sender.send_replace(());
-            session.run();
-            assert!(!session.watch.lock().has_changed(), "round {round}");
-            sender.send_replace(());
-            assert!(session.run(), "round {round}");
-        }
+        let session = Arc::new(Idle {
+            watch: Mutex::new(RouteWatch::new(Route::Bootstrap, None)),
+            changed: Arc::default(),
+            is_woken: AtomicBool::new(true),
+            runs_at_once: AtomicBool::new(true),
+        });
+        assert!(session.run());
+        session.changed.notify_waiters();
+        assert!(!session.run());
+        assert!(!session.watch.lock().has_changed());
+        session.changed.notify_waiters();
+        assert!(session.run());
     }
 }

@@ -96,7 +96,7 @@ impl Session {
         route: Route,
         shutdown: CancellationToken,
     ) -> Self {
-        let route_watch = RouteWatch::new(shared.cluster.watch_nodes(), port, route.node_id());
+        let route_watch = RouteWatch::new(port, route.node_id());
         let ctx = Context::new(shared, client, route.node_id());
         Self {
             link: Link {
@@ -159,7 +159,8 @@ impl Session {
     /// ACL now denies the client.
     #[cold]
     fn check_route(&mut self, cx: &mut task::Context<'_>) -> Result<(), Close> {
-        self.route_watch.rearm(cx);
+        let change = self.link.ctx.shared.cluster.next_change();
+        self.route_watch.rearm(change, cx);
         self.link.upstream.check_cluster()?;
         self.requests.screen_again(&self.link)?;
         let shared = &self.link.ctx.shared;

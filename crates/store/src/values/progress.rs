@@ -7,8 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use sizegate_net::ordered_watch;
 use sizegate_ticket::Ticket;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
@@ -33,7 +33,7 @@ pub enum ReadProgress {
 /// A subscription to the read of one value.
 #[derive(Debug, Clone)]
 pub struct PendingValue {
-    pub(super) progress: watch::Receiver<ReadProgress>,
+    pub(super) progress: ordered_watch::Receiver<ReadProgress>,
     is_collected: Arc<AtomicBool>,
     pins: Weak<()>,
     /// The timestamp of the subscriber's ticket.
@@ -78,7 +78,7 @@ impl LossWatch {
             (failure.clone(), Some(*at))
         };
         Some(PendingValue {
-            progress: watch::channel(ReadProgress::Lost(failure)).1,
+            progress: ordered_watch::Sender::new(ReadProgress::Lost(failure)).subscribe(),
             is_collected: Arc::default(),
             pins: Weak::new(),
             ticket_ms: self.ticket_ms,
@@ -111,7 +111,12 @@ impl PendingValue {
 
     /// Returns the current state of the read.
     pub fn progress(&self) -> ReadProgress {
-        match &*self.progress.borrow() {
+        self.for_own_ticket(&self.progress.borrow())
+    }
+
+    /// Returns what the state of the shared read means for the subscriber's ticket.
+    fn for_own_ticket(&self, progress: &ReadProgress) -> ReadProgress {
+        match progress {
             ReadProgress::Again(_) | ReadProgress::Lost(_)
                 if self.loss.has_erased(self.ticket_ms) =>
             {
@@ -132,11 +137,9 @@ impl PendingValue {
     }
 
     /// Waits until the first attempt has ended.
-    pub async fn first_attempt(&mut self) {
-        let _ = self
-            .progress
-            .wait_for(|it| !matches!(it, ReadProgress::Begun))
-            .await;
+    pub async fn first_attempt(&self) {
+        let ended = |progress: &_| (!matches!(progress, &ReadProgress::Begun)).then_some(());
+        self.progress.wait_for(ended).await;
     }
 
     /// Returns the last failure if the read is being retried.
@@ -151,26 +154,25 @@ impl PendingValue {
     ///
     /// # Errors
     /// The value is lost or erased, or the read was abandoned.
-    pub async fn outcome(&mut self) -> Result<Bytes, Failure> {
-        loop {
-            match self.progress() {
-                ReadProgress::Here(value) => {
-                    self.is_collected.store(true, Ordering::Relaxed);
-                    return Ok(value);
-                }
-                ReadProgress::Lost(failure) => return Err(failure),
-                ReadProgress::Begun | ReadProgress::Again(_) => {}
-            }
-            let changed = self.progress.changed().await;
-            changed.map_err(|_| Failure::stopped("the read was cancelled"))?;
-        }
+    pub async fn outcome(&self) -> Result<Bytes, Failure> {
+        let finished = |progress: &ReadProgress| match self.for_own_ticket(progress) {
+            ReadProgress::Here(value) => Some(Ok(value)),
+            ReadProgress::Lost(failure) => Some(Err(failure)),
+            ReadProgress::Begun | ReadProgress::Again(_) => None,
+        };
+        let Some(outcome) = self.progress.wait_for(finished).await else {
+            return Err(Failure::stopped("the read was cancelled"));
+        };
+        let value = outcome?;
+        self.is_collected.store(true, Ordering::Relaxed);
+        Ok(value)
     }
 }
 
 /// The state of one value's read, shared by its task, the cache and its subscribers.
 #[derive(Debug)]
 pub(super) struct ReadState {
-    pub(super) progress: watch::Sender<ReadProgress>,
+    pub(super) progress: ordered_watch::Sender<ReadProgress>,
     requested_at: Mutex<Instant>,
     /// A response has taken the value.
     pub(super) is_collected: Arc<AtomicBool>,
@@ -185,7 +187,7 @@ pub(super) struct ReadState {
 impl ReadState {
     pub(super) fn new(ticket: &Ticket) -> Self {
         Self {
-            progress: watch::Sender::new(ReadProgress::Begun),
+            progress: ordered_watch::Sender::new(ReadProgress::Begun),
             requested_at: Mutex::new(Instant::now()),
             is_collected: Arc::default(),
             pins: Arc::default(),
@@ -207,7 +209,7 @@ impl ReadState {
         self.loss
             .failure
             .get_or_init(|| (failure.clone(), Instant::now()));
-        self.progress.send_replace(ReadProgress::Lost(failure));
+        self.progress.send(ReadProgress::Lost(failure));
     }
 
     /// Returns whether the read has given up, and that outcome holds for this ticket.

@@ -201,7 +201,7 @@ impl Reader {
             while let Some(failure) = source.circuit_breaker.check(&wanted.place, Instant::now()) {
                 // Release the memory for other reads while this one waits.
                 memory = None;
-                read.progress.send_replace(ReadProgress::Again(failure));
+                read.progress.send(ReadProgress::Again(failure));
                 source.circuit_breaker.changed(&wanted.place).await;
                 if read.is_abandoned() {
                     self.lock().remove_pending(&key, read);
@@ -267,7 +267,7 @@ impl Reader {
                 FailureClass::Missing => (within_grace(failure, wanted.grace), Jitter::Half),
                 _ => (failure, Jitter::Full),
             };
-            read.progress.send_replace(ReadProgress::Again(failure));
+            read.progress.send(ReadProgress::Again(failure));
             tokio::time::sleep(system::next_delay(&mut backoff, jitter)).await;
             if read.is_abandoned() {
                 self.lock().remove_pending(&key, read);
@@ -415,7 +415,7 @@ impl Reader {
         }
         let value = attach_permit(value, memory);
         let bytes = value.len() as u64;
-        read.progress.send_replace(ReadProgress::Here(value));
+        read.progress.send(ReadProgress::Here(value));
         self.update_cache(|cache| cache.insert_value(key, read, bytes));
     }
 }

@@ -91,7 +91,7 @@ async fn a_cached_value_expires_even_if_it_is_pinned_and_in_use() {
     let before = Instant::now();
     let mut pins = Vec::new();
     for wanted in [&used, &idle] {
-        let mut pending = fixture.values.begin(wanted, true).unwrap();
+        let pending = fixture.values.begin(wanted, true).unwrap();
         pending.outcome().await.unwrap();
         pins.push(pending.pin().unwrap());
     }
@@ -112,7 +112,7 @@ async fn a_pinned_value_stays_cached_only_while_its_object_exists() {
     let unpinned = fixture.stored(4096).await;
     let mut pins = Vec::new();
     for wanted in [&kept, &deleted, &unpinned] {
-        let mut pending = fixture.values.begin(wanted, true).unwrap();
+        let pending = fixture.values.begin(wanted, true).unwrap();
         pending.outcome().await.unwrap();
         pins.push(pending.pin().unwrap());
     }
@@ -154,7 +154,7 @@ async fn an_erasure_covers_earlier_tickets_but_not_a_later_loss() {
     let pending = wanted
         .each_ref()
         .map(|wanted| fixture.values.begin(wanted, true).unwrap());
-    for ((wanted, mut pending), is_erased) in wanted.iter().zip(pending).zip([false, true, true]) {
+    for ((wanted, pending), is_erased) in wanted.iter().zip(pending).zip([false, true, true]) {
         assert_eq!(pending.outcome().await.unwrap_err().is_erased(), is_erased);
         assert_eq!(store.is_erased(&wanted.ticket, key).await, Ok(is_erased));
     }
@@ -190,8 +190,8 @@ async fn a_large_value_does_not_wait_behind_values_that_were_cached_after_it() {
     let fixture = Fixture::with_memory(4 * MIB);
     let small = fixture.stored(2 * MIB).await;
     let large = fixture.stored(3 * MIB).await;
-    let mut small = fixture.values.begin(&small, false).unwrap();
-    let mut large = fixture.values.begin(&large, true).unwrap();
+    let small = fixture.values.begin(&small, false).unwrap();
+    let large = fixture.values.begin(&large, true).unwrap();
     assert_eq!(small.outcome().await.unwrap().len(), 2 * MIB);
     drop(small);
     let large = tokio::time::timeout(LIMIT, large.outcome()).await;
@@ -218,7 +218,7 @@ async fn a_pinned_value_is_evicted_only_for_a_read_that_cannot_proceed() {
     let fixture = Fixture::with_memory(4 * MIB);
     let pinned = fixture.stored(2 * MIB).await;
     let other = fixture.stored(3 * MIB).await;
-    let mut subscription = fixture.values.begin(&pinned, true).unwrap();
+    let subscription = fixture.values.begin(&pinned, true).unwrap();
     let _pin = subscription.pin().unwrap();
     subscription.outcome().await.unwrap();
     drop(subscription);
@@ -226,7 +226,7 @@ async fn a_pinned_value_is_evicted_only_for_a_read_that_cannot_proceed() {
     assert!(fixture.values.begin(&other, false).is_none());
     assert_eq!(fixture.values.reader.lock().bytes(), 2 * MIB as u64);
 
-    let mut other = fixture.values.begin(&other, true).unwrap();
+    let other = fixture.values.begin(&other, true).unwrap();
     let other = tokio::time::timeout(LIMIT, other.outcome()).await;
     assert_eq!(other.unwrap().unwrap().len(), 3 * MIB);
 }
@@ -235,13 +235,13 @@ async fn a_pinned_value_is_evicted_only_for_a_read_that_cannot_proceed() {
 async fn a_value_too_large_for_the_cache_is_kept_until_a_response_collects_it() {
     let fixture = Fixture::with_memory(4 * MIB);
     let wanted = fixture.stored(3 * MIB).await;
-    let mut first = fixture.values.begin(&wanted, true).unwrap();
+    let first = fixture.values.begin(&wanted, true).unwrap();
     let arrived = first
         .progress
-        .wait_for(|now| matches!(now, ReadProgress::Here(_)));
-    drop(arrived.await.unwrap());
+        .wait_for(|now| matches!(now, ReadProgress::Here(_)).then_some(()));
+    arrived.await.unwrap();
     drop(first);
-    let mut second = fixture.values.begin(&wanted, true).unwrap();
+    let second = fixture.values.begin(&wanted, true).unwrap();
     assert_matches!(second.progress(), ReadProgress::Here(_));
     second.outcome().await.unwrap();
     fixture.values.trim();
@@ -258,7 +258,7 @@ async fn an_object_that_is_larger_than_its_ticket_says_is_read_only_with_memory_
     // The rest of the pool holds the value and the object that the ticket declares, but not the
     // real object.
     let others = fixture.values.try_reserve(11 * MIB as u64 / 4).unwrap();
-    let mut pending = fixture.values.begin(&wanted, false).unwrap();
+    let pending = fixture.values.begin(&wanted, false).unwrap();
     // A read that waits takes all memory that is free.
     while fixture.values.reader.reserve_free(1).is_some() {
         assert_matches!(pending.progress(), ReadProgress::Begun);

@@ -223,7 +223,7 @@ impl PendingTicket {
         }
     }
 
-    async fn resolve(self, mut waiting: PendingValue) -> Resolution {
+    async fn resolve(self, waiting: PendingValue) -> Resolution {
         let failure = match waiting.outcome().await {
             Ok(value) => return Resolution::Original(value),
             Err(failure) => failure,

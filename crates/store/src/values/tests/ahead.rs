@@ -35,7 +35,7 @@ async fn a_value_that_was_read_ahead_is_served_without_the_store_until_it_expire
         settle(&fixture, wanted).await;
         fixture.store.delete(&wanted.place).await.unwrap();
     }
-    let mut pending = fixture.values.begin(&values[0], false).unwrap();
+    let pending = fixture.values.begin(&values[0], false).unwrap();
     assert_eq!(pending.outcome().await.unwrap().len(), 1024);
     let mut cache = fixture.values.reader.lock();
     assert!(
@@ -66,7 +66,7 @@ async fn a_needed_read_takes_the_memory_of_a_pending_or_finished_read_ahead_at_o
         if has_arrived {
             settle(&fixture, &ahead).await;
         }
-        let mut pending = fixture.values.begin(&needed, false).unwrap();
+        let pending = fixture.values.begin(&needed, false).unwrap();
         assert_eq!(pending.outcome().await.unwrap().len(), 4 * MIB);
         drop(pending);
         fixture.values.trim();
@@ -82,7 +82,7 @@ async fn a_value_that_was_delivered_is_evicted_before_one_that_was_read_ahead() 
     let delivered = fixture.stored(2 * MIB).await;
     assert!(fixture.values.read_ahead(&ahead));
     settle(&fixture, &ahead).await;
-    let mut pending = fixture.values.begin(&delivered, false).unwrap();
+    let pending = fixture.values.begin(&delivered, false).unwrap();
     pending.outcome().await.unwrap();
     drop(pending);
     assert!(fixture.values.try_reserve(3 * MIB as u64).is_some());
@@ -108,7 +108,7 @@ async fn a_failed_read_ahead_continues_for_a_consumer_that_has_asked_meanwhile()
     let wanted = fixture.stored(1024).await;
     fixture.store.delete(&wanted.place).await.unwrap();
     assert!(fixture.values.read_ahead(&wanted));
-    let mut pending = fixture.values.begin(&wanted, false).unwrap();
+    let pending = fixture.values.begin(&wanted, false).unwrap();
     settle(&fixture, &wanted).await;
     assert!(pending.last_failure().is_some());
     fixture.stored(1024).await;
@@ -125,7 +125,7 @@ async fn reading_ahead_stops_after_a_failure_of_the_store_until_a_needed_read_su
     assert!(fixture.values.read_ahead(&values[0]));
     settle(&fixture, &values[0]).await;
     assert!(!fixture.values.read_ahead(&values[1]));
-    let mut pending = fixture.values.begin(&values[2], false).unwrap();
+    let pending = fixture.values.begin(&values[2], false).unwrap();
     pending.outcome().await.unwrap();
     assert!(fixture.values.read_ahead(&values[1]));
 }
