@@ -39,7 +39,10 @@ fn the_query_gives_the_share_of_direct_records_despite_refusals_and_counts_trans
     let guide = Guide::read("docs/rollout.md");
     let port = ports::free_ports(1);
     let rules = new_dir("exporter").join("rules.yml");
-    std::fs::write(&rules, guide.block("MessagesInPerSec")).unwrap();
+    // On a busy machine, the exporter cannot read all of a broker's beans within a scrape's second.
+    let beans = "includeObjectNames: ['kafka.server:name=MessagesInPerSec,*']";
+    let guides_rule = guide.block("MessagesInPerSec");
+    std::fs::write(&rules, format!("{beans}\n{guides_rule}")).unwrap();
     let jars = script("install/kafka-libs.sh", &[LATEST_KAFKA, "exporter"]);
     let agent = jars.join("jmx_prometheus_javaagent-1.0.1.jar");
     let options = KafkaOptions {
