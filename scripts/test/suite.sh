@@ -72,14 +72,15 @@ forbid() {
 other_tools=(cc gcc go jq kcat node npm openssl prometheus promtool python python3 rclone rsyslogd syslog-ng)
 e2e='/tests/e2e'$'\t'
 
-# run_exclusive_after LIST PID...   waits for these processes, and then runs the list's exclusive tests one at a time. Fails if a
-# process or a test fails.
-run_exclusive_after() {
+# wait_for_all PID...   waits for these processes, and fails if any of them fails.
+wait_for_all() {
   local pid status=0
-  for pid in "${@:2}"; do wait "$pid" || status=1; done
-  listed yes $exclusive_list <<<"$1" | run_tests "$results/exclusive" 1 --show-output || status=1
+  for pid in "$@"; do wait "$pid" || status=1; done
   return $status
 }
+
+# run_exclusive LIST   runs the list's exclusive tests one at a time.
+run_exclusive() { listed yes $exclusive_list <<<"$1" | run_tests "$results/exclusive" 1 --show-output; }
 
 # run_doc_tests [FILTER...]
 run_doc_tests() {
@@ -91,7 +92,7 @@ run_doc_tests() {
 # run_rust_only LIST [FILTER...]
 run_rust_only() (
   run_doc_tests "${@:2}" &
-  local runs=($!) concurrent group
+  local runs=($!) concurrent group status=0
   export RUST_ONLY_TESTS=1
   forbid "it belongs in a module named external" java javac mvn "${other_tools[@]}"
   # The tests of crates without I/O only compute, so they share one thread per core. The others often wait for timeouts,
@@ -106,7 +107,8 @@ run_rust_only() (
     runs+=($!)
   done
   matching -v "$pure|$proxy|$e2e" <<<"$concurrent" | run_tests "$results/rust" "$threads" &
-  run_exclusive_after "$1" "${runs[@]}" $!
+  wait_for_all "${runs[@]}" $! || status=1
+  run_exclusive "$1" && return $status
 )
 
 # run_external LIST
@@ -118,14 +120,18 @@ run_external() (
   # A binary starts its tests in the order of their names, so the long journeys would still run after all others had ended. They
   # have brokers of their own, and follow the tests of the other packages instead.
   local concurrent first journeys='::rehearsals::journeys::' threads=${RUST_TEST_THREADS:-$((external_threads / 4 + 1))}
-  concurrent=$(listed no $exclusive_list <<<"$1")
+  # Each step of a browser waits for several processes in turn. Among the other tests' JVMs, it takes minutes or times out.
+  local page=$'\t''external::page::' status=0
+  concurrent=$(listed no $exclusive_list <<<"$1" | matching -v "$page")
   matching "$e2e" <<<"$concurrent" | matching -v $journeys | run_tests "$results/external" "${RUST_TEST_THREADS:-$external_threads}" &
   first=$!
   {
     matching -v "$e2e" <<<"$concurrent" | run_tests "$results/external" "$threads" && others=0 || others=1
     matching $journeys <<<"$concurrent" | run_tests "$results/journeys" "$threads" && [ "$others" -eq 0 ]
   } &
-  run_exclusive_after "$1" $first $!
+  wait_for_all $first $! || status=1
+  listed no $exclusive_list <<<"$1" | matching "$page" | run_tests "$results/page" "$threads" || status=1
+  run_exclusive "$1" && return $status
 )
 
 status=0
