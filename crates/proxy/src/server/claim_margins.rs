@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sizegate_cluster::TopicSelection;
-use sizegate_policy::ClaimRules;
 use sizegate_policy::commands::Commands;
 use sizegate_policy::facts::{ClusterFacts, TopicFacts};
 use sizegate_policy::lifetime::Placement;
+use sizegate_policy::{ClaimRules, Policy};
 use sizegate_ticket::StoreKind;
 use tokio_util::sync::CancellationToken;
 
+use super::families::run_blocking;
 use crate::shared::Shared;
 
 /// The interval between updates. Retention settings rarely change, and margins are measured in
@@ -57,17 +58,22 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
     }
 }
 
-/// Updates the margins once, and logs the topics that join `short`. Returns `None` if the topics
-/// or their families are not known yet, or the cluster could not be read.
-async fn update(shared: &Shared, short: &mut BTreeSet<String>) -> Option<()> {
-    // A topic is logged only once, and its warning depends on whether it is a family member.
-    if !shared.grouped.initialized() {
-        return None;
-    }
+/// Returns the policy with the families among the current topics. The installed policy's families
+/// can lag behind them.
+fn regrouped_policy(shared: &Shared) -> Arc<Policy> {
     let policy = shared.policy.load_full();
+    let regrouped = policy.with_families_among(&shared.topic_names());
+    regrouped.map_or(policy, Arc::new)
+}
+
+/// Updates the margins once, and logs the topics that join `short`. Returns `None` if the topics
+/// are not known yet, or the cluster could not be read.
+async fn update(shared: &Arc<Shared>, short: &mut BTreeSet<String>) -> Option<()> {
     let claims = shared.claims.as_ref()?;
     let topics = shared.cluster.topics();
     topics.first()?;
+    // A topic is logged only once, and its warning depends on whether it is a family member.
+    let policy = run_blocking(shared, regrouped_policy).await?;
     let mut names = Vec::new();
     for topic in topics.iter().map(|topic| &*topic.name) {
         // Existing objects keep expiring after their rule has changed.

@@ -77,7 +77,7 @@ pub(super) async fn follow(shared: Arc<Shared>, shutdown: CancellationToken) {
 /// Runs slow work on a blocking thread, so that it does not delay the control plane, or in place if
 /// no thread can be started. Returns `None` if the work panicked, which the panic hook has already
 /// logged.
-async fn run_blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     shared: &Arc<Shared>,
     work: fn(&Shared) -> T,
 ) -> Option<T> {
@@ -170,7 +170,7 @@ impl Shared {
         self.policy.store(Arc::new(policy));
     }
 
-    fn topic_names(&self) -> Vec<Arc<str>> {
+    pub(super) fn topic_names(&self) -> Vec<Arc<str>> {
         let topics = self.cluster.topics();
         let topics = topics.iter().filter(|topic| !topic.is_internal);
         topics.map(|topic| Arc::clone(&topic.name)).collect()
