@@ -9,5 +9,6 @@ mod gates;
 mod limit_changes;
 mod monitoring;
 mod operations;
+mod page;
 mod rehearsals;
 mod security;

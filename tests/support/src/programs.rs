@@ -163,6 +163,7 @@ impl Program {
 
     /// Prepares a script in `tests/browser`, which drives a real Chromium.
     pub fn browser(file: &str) -> Self {
+        toolchain::require_browser();
         let modules = script("install/browser-env.sh", &[]);
         let mut program = Self::new(file, "node");
         program.command.env("NODE_PATH", modules);

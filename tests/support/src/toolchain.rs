@@ -19,15 +19,32 @@ pub(crate) const ALTERNATIVES: &str = "The whole suite needs Java, Maven, Python
 /// # Panics
 /// Panics if the test is outside a module named `external`.
 pub fn require(tool: &str) {
-    // The test harness names each test's thread after the test. Other threads have no `::` in their
-    // names.
-    let thread = std::thread::current();
-    let test = thread.name().filter(|name| name.contains("::"));
-    let is_misplaced = test.is_some_and(|name| !name.split("::").any(|part| part == "external"));
+    let is_misplaced =
+        running_test().is_some_and(|name| !name.split("::").any(|part| part == "external"));
     assert!(
         !is_misplaced && std::env::var_os(RUST_ONLY).is_none(),
         "this test needs {tool}, so it belongs in a module named `external`, which `make test-fast` skips"
     );
+}
+
+/// Declares that the running test starts a browser.
+///
+/// # Panics
+/// Panics if the test is outside the module `external::page`.
+pub(crate) fn require_browser() {
+    assert!(
+        running_test().is_none_or(|name| name.starts_with("external::page::")),
+        "this test starts a browser, so it belongs in the module `external::page`, which runs after the other tests"
+    );
+}
+
+/// Returns the name of this thread's test, or `None` on any other thread.
+fn running_test() -> Option<String> {
+    // The test harness names each test's thread after the test. Other threads have no `::` in their
+    // names.
+    let thread = std::thread::current();
+    let test = thread.name().filter(|name| name.contains("::"));
+    test.map(str::to_owned)
 }
 
 /// Returns `program` after checking that it is on the `PATH`.

@@ -8,5 +8,4 @@ pub(crate) mod limits;
 pub(crate) mod records;
 pub(crate) mod spring_chain;
 pub(crate) mod topics;
-mod undeclared;
 mod unlisted;

@@ -8,6 +8,5 @@ pub(crate) mod dashboards;
 pub(crate) mod lingering;
 pub(crate) mod metrics;
 pub(crate) mod refusal_topic;
-pub(crate) mod replicas;
 mod request_log;
 mod senders;

@@ -7,14 +7,13 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use sizegate_test_support::sizegate::{Builder, program};
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Sizegate, batch_of_bytes,
-    eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Sizegate, batch_of_bytes, eventually,
 };
 
 use crate::admin_access::{Reply, read_reply, send_get};
 
-const TOKEN: &str = "9mU+first/token=";
-const ROTATED: &str = "Zk3+second/token=";
+pub(crate) const TOKEN: &str = "9mU+first/token=";
+pub(crate) const ROTATED: &str = "Zk3+second/token=";
 
 const PROTECTED: [&str; 16] = [
     "/",
@@ -35,13 +34,13 @@ const PROTECTED: [&str; 16] = [
     "/no-such-path",
 ];
 
-fn get(sizegate: &Sizegate, path: &str, token: Option<&str>) -> Reply {
+pub(crate) fn get(sizegate: &Sizegate, path: &str, token: Option<&str>) -> Reply {
     read_reply(send_get(sizegate.admin(), path, token))
 }
 
 /// Writes a token file with a trailing newline, as `echo` does. Replaces an existing file
 /// atomically, as the kubelet does.
-fn write_token(dir: &Path, name: &str, token: &str) -> PathBuf {
+pub(crate) fn write_token(dir: &Path, name: &str, token: &str) -> PathBuf {
     let file = dir.join(name);
     let next = dir.join("next");
     std::fs::write(&next, format!("{token}\n")).unwrap();
@@ -49,7 +48,7 @@ fn write_token(dir: &Path, name: &str, token: &str) -> PathBuf {
     file
 }
 
-fn with_token(kafka: &Kafka, file: &Path) -> Builder {
+pub(crate) fn with_token(kafka: &Kafka, file: &Path) -> Builder {
     Sizegate::builder(&kafka.bootstrap()).env("SIZEGATE__ADMIN__TOKEN_FILE", file.to_str().unwrap())
 }
 
@@ -154,48 +153,6 @@ fn metrics_can_require_the_token_and_suggest_presents_it() {
             .then(|| String::from_utf8(output.stdout).unwrap())
     });
     assert!(yaml.contains(&topic.name), "{yaml}");
-}
-
-#[test]
-fn peers_present_the_token_and_a_browser_can_log_in_with_it() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
-    let dir = tempfile::tempdir().unwrap();
-    let mut peer = with_token(kafka, &write_token(dir.path(), "peer", TOKEN)).start();
-    let own_token = write_token(dir.path(), "own", TOKEN);
-    let sizegate = with_token(kafka, &own_token)
-        .env("SIZEGATE__ADMIN__PEERS", &peer.admin().to_string())
-        .start();
-    let peer_status = || {
-        let body = get(&sizegate, "/api/v1/status?peers=1", Some(TOKEN)).body;
-        serde_json::from_str::<Value>(&body).unwrap()["replicas"][1].clone()
-    };
-    eventually(HANG_TIMEOUT, "the peer answers", || {
-        (peer_status()["mode"] == "enforce").then_some(())
-    });
-
-    let browser = Program::browser("replicas.mjs")
-        .arg("url", format!("http://{}", sizegate.admin()))
-        .arg("phase", "token")
-        .arg("token", TOKEN)
-        .arg("file", own_token.display())
-        .run();
-    assert_eq!(browser.lines.len(), 4, "{:?}", browser.lines);
-    for line in &browser.lines {
-        assert!(line.get("error").is_none(), "{line}");
-    }
-    eventually(HANG_TIMEOUT, "the script has restored the token", || {
-        (peer_status()["mode"] == "enforce").then_some(())
-    });
-
-    write_token(dir.path(), "peer", ROTATED);
-    peer.process().signal("HUP");
-    eventually(HANG_TIMEOUT, "the peer with another token is named", || {
-        let status = peer_status();
-        status["error"]
-            .as_str()?
-            .contains("same admin.token_file")
-            .then_some(())
-    });
 }
 
 /// Checks that `/metrics` has these buckets even without the `histograms` parameter, because the

@@ -4,7 +4,6 @@
 
 mod bypass;
 mod conditions;
-mod healthy;
 mod namespaces;
 mod series;
 mod trouble;
@@ -29,7 +28,7 @@ const RATE_INTERVAL: &str = "10s";
 const RANGE: &str = "60s";
 
 /// The alerts that a late scrape on a busy machine can make pending.
-const OUTAGE_ALERTS: [&str; 3] = [
+pub(crate) const OUTAGE_ALERTS: [&str; 3] = [
     "SizegateDown",
     "SizegateControlPlaneDown",
     "SizegateLimitsStale",
@@ -98,13 +97,13 @@ fn promtool_accepts_the_rules_and_each_alert_fires_when_it_should_and_not_before
 }
 
 /// A real Prometheus with the shipped rules, scraping and evaluating every second.
-struct Prometheus {
+pub(crate) struct Prometheus {
     process: Supervised,
     address: std::net::SocketAddr,
 }
 
 impl Prometheus {
-    fn start(sizegate: &Sizegate) -> Self {
+    pub(crate) fn start(sizegate: &Sizegate) -> Self {
         Self::start_with(sizegate, "")
     }
 
@@ -150,7 +149,7 @@ impl Prometheus {
     }
 
     /// Returns the state of each rule of one kind, which is `record` or `alert`.
-    fn rules(&self, kind: &str) -> Vec<Value> {
+    pub(crate) fn rules(&self, kind: &str) -> Vec<Value> {
         let data = self.ask("rules", &[("type", kind)]);
         let groups = data["groups"].as_array().unwrap().iter();
         groups
@@ -159,7 +158,7 @@ impl Prometheus {
     }
 
     /// Returns the number of samples that a query currently returns, excluding NaN.
-    fn values(&self, expr: &str) -> usize {
+    pub(crate) fn values(&self, expr: &str) -> usize {
         let data = self.ask("query", &[("query", expr)]);
         let is_number = |sample: &&Value| sample["value"][1] != "NaN";
         data["result"]

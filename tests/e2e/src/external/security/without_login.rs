@@ -1,7 +1,6 @@
 //! Tests that sizegate serves clients when its control plane cannot log in, or uses a different
 //! broker listener.
 
-use std::assert_matches;
 use std::fs;
 use std::sync::OnceLock;
 
@@ -103,11 +102,11 @@ fn closes(sizegate: &Sizegate, reason: &str) -> f64 {
         .sum("connections_closed_total", &[("reason", reason)])
 }
 
-fn degraded(sizegate: &Sizegate) -> Value {
+pub(crate) fn degraded(sizegate: &Sizegate) -> Value {
     sizegate.json("/api/v1/status")["degraded"].take()
 }
 
-fn features_off(sizegate: &Sizegate) -> Vec<String> {
+pub(crate) fn features_off(sizegate: &Sizegate) -> Vec<String> {
     let degraded = degraded(sizegate);
     let features = degraded["features_off"].as_array().unwrap().iter();
     features
@@ -385,30 +384,6 @@ fn a_coordinator_is_reachable_without_a_metadata_request() {
             .len(),
         2
     );
-}
-
-#[test]
-fn the_features_that_are_off_are_listed_in_the_log_the_status_and_the_page() {
-    let store = Store::folder();
-    let yaml = format!("{}refusals: {{topic: refusals}}", claim_check(&store));
-    let sizegate = Sizegate::builder(&sasl_address(1)).yaml(&yaml).start();
-    let expected = [
-        "learned_limits",
-        "families",
-        "config_lookups",
-        "fallback_topics",
-        "retention_checks",
-        "refusal_topic",
-    ];
-    assert_eq!(features_off(&sizegate), expected);
-    assert_eq!(degraded(&sizegate)["cause"], "no_login");
-    sizegate.log_line(&[&expected[..], &["level=warn", "set cluster.admin.sasl"]].concat());
-    let page = Program::browser("degraded.mjs")
-        .arg("url", format!("http://{}", sizegate.admin()))
-        .arg("features", expected.join(","))
-        .run();
-    assert_matches!(&page.lines[..], [check] if check.get("error").is_none());
-    assert_eq!(sizegate.log().matches("these features are off").count(), 1);
 }
 
 #[test]

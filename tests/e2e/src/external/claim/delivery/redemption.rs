@@ -1,7 +1,6 @@
 //! Tests that tickets are redeemed even after their rule is changed or removed, and that producers
 //! cannot forge them.
 
-use std::assert_matches;
 use std::fs;
 
 use serde_json::json;
@@ -346,30 +345,4 @@ fn a_ticket_planted_before_the_rule_does_not_block_the_partition() {
     }
     proxy.log_line(&["level=warn", "x-claim-error", &topic.name]);
     assert!(proxy.count("claim_forged_total", &topic) >= 2.0);
-}
-
-#[test]
-fn a_missing_fallback_topic_is_reported_until_it_is_created() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
-    let store = Store::folder();
-    let topic = kafka.topic("scans", 1, &[]);
-    let fallback = format!("{}.claim.missing", topic.name);
-    let yaml = claim_check(&store.yaml()) + &rule(&topic.name, "offload");
-    let proxy = Replica::start(
-        kafka,
-        &format!("cluster: {{admin: {{refresh_interval: 1s}}}}\n{yaml}"),
-    );
-    proxy.log_line(&["level=warn", "fallback topics are missing", &fallback]);
-    let page = Program::browser("replicas.mjs")
-        .arg("url", format!("http://{}", proxy.admin()))
-        .arg("phase", "fallback")
-        .arg("topic", &fallback)
-        .run();
-    assert_matches!(&page.lines[..], [check] if check.get("error").is_none());
-
-    kafka.create_topic(&fallback, 1, 1, &[]);
-    eventually(HANG_TIMEOUT, "the warning is gone", || {
-        let missing = proxy.json("/api/v1/claims")["missing_fallback_topics"].take();
-        (missing == serde_json::json!([])).then_some(())
-    });
 }

@@ -8,8 +8,8 @@ use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
 };
 
-use super::limits::known;
 use crate::external::claim::deployment::cluster;
+use crate::external::families::limits::known;
 
 fn send(address: &str, topic: &Topic, record: Record) -> i16 {
     let parts = [Part::new(topic, batch([record]).build())];

@@ -12,9 +12,9 @@ use sizegate_test_support::{
     HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, command, eventually,
 };
 
-use super::{OUTAGE_ALERTS, Prometheus};
 use crate::external::claim::delivery::claim_check;
 use crate::external::claim::deployment::WEEK;
+use crate::external::monitoring::dashboards::{OUTAGE_ALERTS, Prometheus};
 
 /// The main topic of the manual's family, and a topic without a rule.
 const TOPICS: [&str; 2] = ["orders", "clicks"];
