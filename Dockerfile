@@ -33,7 +33,7 @@ RUN mkdir -p /root-fs/etc/ssl/certs /root-fs/etc/sizegate && \
 
 FROM scratch
 ARG COMMIT=unknown
-ARG VERSION=0.21.0
+ARG VERSION=0.22.0
 LABEL org.opencontainers.image.title="sizegate" \
       org.opencontainers.image.description="A Kafka proxy that enforces message size policy and explains every refusal" \
       org.opencontainers.image.version="$VERSION" \

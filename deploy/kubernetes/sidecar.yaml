@@ -62,7 +62,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: sizegate
-          image: sizegate:0.21.0
+          image: sizegate:0.22.0
           restartPolicy: Always
           env:
             - {name: SIZEGATE_CONFIG, value: /etc/sizegate/sizegate.yaml}

@@ -1,5 +1,5 @@
 bootstrapServers: ["kafka-0.kafka:9093", "kafka-1.kafka:9093"]
-image: {repository: registry.example/sizegate, tag: 0.21.0, pullPolicy: Always, pullSecrets: [{name: registry}]}
+image: {repository: registry.example/sizegate, tag: 0.22.0, pullPolicy: Always, pullSecrets: [{name: registry}]}
 listener:
   port: 9092
   advertisedHost: kafka.example.com

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # The previous release's chart can be upgraded with its values, also after a bad attempt. It runs this release's image.
 
-previous=8944c808 # 0.20.0
+previous=262257f0 # 0.21.0
 mkdir "$work/$previous"
 git archive $previous deploy/helm deploy/prometheus | tar -x -C "$work/$previous" ||
   fail "cannot read the chart of commit $previous; this needs a clone with its history"
