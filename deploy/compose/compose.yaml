@@ -15,7 +15,7 @@ name: sizegate
 
 services:
   kafka:
-    image: apache/kafka:4.3.0
+    image: apache/kafka:4.4.0
     environment:
       KAFKA_NODE_ID: "1"
       KAFKA_PROCESS_ROLES: broker,controller
@@ -61,7 +61,7 @@ services:
         condition: service_healthy
 
   producer:
-    image: apache/kafka:4.3.0
+    image: apache/kafka:4.4.0
     volumes:
       - ./produce.sh:/produce.sh:ro
     command: ["bash", "/produce.sh"]

@@ -4,7 +4,7 @@
 # SET is client (the default: what every kafka-clients since 3.9 can run), kafka4 (needs kafka-clients 4),
 # streams (needs kafka-streams), spring (needs Spring Kafka), debezium (needs Debezium), connect (plugins of Kafka Connect), host (many brokers in one
 # JVM), reference (a broker's own reader of batches), soak (`make soak`) or steady (`make check-kubernetes`). Each is compiled
-# against one release and runs with the jars of other releases too.
+# against the latest release and runs with the jars of other releases too.
 #
 # With VERSION, for client only, it prints a jar of them instead. Beside it, JAR.VERSION.jsa is an archive of the classes
 # that clients of that release load: with -XX:SharedArchiveFile a program takes half the CPU to start. No archive is no
@@ -26,21 +26,17 @@ case $set_name in
     exit 64
     ;;
 esac
-case $jars in
-  client | broker) release=$latest_kafka ;;
-  *) release=4.3.0 ;;
-esac
 
 # By content, not by date: a fresh clone of an unchanged program finds its classes.
 key=$(cat scripts/kafka/pom.xml tests/clients/java/Cli.java "$sources"/*.java | cksum | tr ' ' '-')
-classes=$(real_cache)/classes/$set_name-$release-$key
+classes=$(real_cache)/classes/$set_name-$latest_kafka-$key
 compile() {
   need_java
   rm -rf ".cache/classes/$set_name-"*
   mkdir -p "$classes"
   # The source path brings Cli.java, by which every program reads its arguments and prints.
   javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC --release 25 -proc:none -Xlint:all,-serial -Werror \
-    -cp "$(scripts/install/kafka-libs.sh "$release" "$jars")/*" -sourcepath tests/clients/java -d "$classes" "$sources"/*.java >&2
+    -cp "$(scripts/install/kafka-libs.sh "$latest_kafka" "$jars")/*" -sourcepath tests/clients/java -d "$classes" "$sources"/*.java >&2
   if [ -d "$sources/META-INF" ]; then cp -r "$sources/META-INF" "$classes"; fi
 }
 once "$classes" ".cache/classes/.lock-$set_name" compile

@@ -26,6 +26,7 @@ for store in moto azurite s3s-fs; do
   stores+=($!)
 done
 
+# The previous release, whose broker and client differ from the latest in ways that tests compare.
 step ./kafka-libs.sh 4.3.0 broker
 step ./kafka-libs.sh 4.3.0 client
 # The last broker that takes Produce before version 3, and the last client of its kind.
@@ -33,15 +34,8 @@ step ./kafka-libs.sh 3.9.1 broker
 step ./kafka-libs.sh 3.9.1 client
 # This client uses version 1 of ShareFetch.
 step ./kafka-libs.sh 4.1.1 client
-step ./kafka-libs.sh 4.3.0 streams
-step ./kafka-libs.sh "$latest_kafka" streams
-step ./kafka-libs.sh 4.3.0 connect
-step ./kafka-libs.sh 4.3.0 mirror
-step ./kafka-libs.sh "$latest_kafka" tools
+for set_name in streams connect mirror tools spring debezium exporter; do step ./kafka-libs.sh "$latest_kafka" "$set_name"; done
 step ./kafka-distribution.sh "$latest_kafka"
-step ./kafka-libs.sh 4.3.0 spring
-step ./kafka-libs.sh 4.3.0 debezium
-step ./kafka-libs.sh "$latest_kafka" exporter
 for version in 3.9.1 4.1.1 4.3.0; do step ./java-classes.sh client "$version"; done
 for set_name in kafka4 streams spring debezium connect reference; do step ./java-classes.sh "$set_name"; done
 step ./python-env.sh

@@ -43,7 +43,7 @@ need podman podman runc containernetworking-plugins iptables
 for tool in catatonit kcat curl debootstrap lintian openssl; do need $tool $tool; done
 need ip iproute2
 need_java
-scripts/install/kafka-libs.sh 4.3.0 >/dev/null
+scripts/install/kafka-libs.sh "$latest_kafka" >/dev/null
 PATH=$PATH:$(dirname "$(scripts/install/debian.sh promtool)")
 
 debian=$PWD/.cache/debian-trixie

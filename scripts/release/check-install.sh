@@ -46,7 +46,7 @@ kafka_port=$(free_ports 5)
 broker=127.0.0.1:$kafka_port proxy=127.0.0.1:$((kafka_port + 2)) admin=127.0.0.1:$((kafka_port + 4))
 scripts/kafka/kafka-properties.sh "$work/kafka" "$kafka_port"
 echo auto.create.topics.enable=true >>"$work/kafka/server.properties"
-scripts/kafka/kafka-node.sh "${KAFKA_VERSION:-4.3.0}" "$work/kafka" >"$work/kafka.log" 2>&1 </dev/null &
+scripts/kafka/kafka-node.sh "${KAFKA_VERSION:-$latest_kafka}" "$work/kafka" >"$work/kafka.log" 2>&1 </dev/null &
 kafka_pid=$!
 wait_for_line "$work/kafka.log" "Kafka Server started" "$kafka_pid"
 cd "$work"

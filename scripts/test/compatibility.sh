@@ -95,7 +95,7 @@ one() {
 # framework SET   compiles tests/compatibility/java/SET against the jars of that set; prints its class path
 framework() {
   local jars
-  jars=$(scripts/install/kafka-libs.sh 4.3.0 "$1")
+  jars=$(scripts/install/kafka-libs.sh "$latest_kafka" "$1")
   javac --release 25 -proc:none -cp "$jars/*" -sourcepath tests/compatibility/java/client -d "$dir/java-$1" \
     tests/clients/java/Cli.java "tests/compatibility/java/$1"/*.java
   echo "$dir/java-$1:$jars/*"
@@ -180,13 +180,13 @@ one rskafka "$(sed -n 's/^rskafka = "=\(.*\)"/\1/p' tests/compatibility/rskafka/
   "$rskafka/compatibility-rskafka"
 one "Spring Kafka" "$(sed -n 's|.*<spring-kafka.version>\(.*\)</.*|\1|p' scripts/kafka/pom.xml)" \
   "${java_quiet[@]}" -cp "$(framework spring)" CompatibilitySpring
-one "Kafka Streams" 4.3.0 "${java_quiet[@]}" -cp "$(framework streams)" CompatibilityStreams
-consumer_jars=$(scripts/install/kafka-libs.sh 4.3.0 connect) \
-  one "Kafka Connect" 4.3.0 "$python" tests/compatibility/python/connect.py client=connect \
-  "jars=$(scripts/install/kafka-libs.sh 4.3.0 connect)" "direct=127.0.0.1:$port" "port=$((port + 5))"
-consumer_jars=$(scripts/install/kafka-libs.sh 4.3.0 mirror) \
-  one "MirrorMaker 2" 4.3.0 "$python" tests/compatibility/python/connect.py client=mirrormaker2 \
-  "jars=$(scripts/install/kafka-libs.sh 4.3.0 mirror)" "direct=127.0.0.1:$port" "port=$((port + 5))"
+one "Kafka Streams" "$latest_kafka" "${java_quiet[@]}" -cp "$(framework streams)" CompatibilityStreams
+consumer_jars=$(scripts/install/kafka-libs.sh "$latest_kafka" connect) \
+  one "Kafka Connect" "$latest_kafka" "$python" tests/compatibility/python/connect.py client=connect \
+  "jars=$(scripts/install/kafka-libs.sh "$latest_kafka" connect)" "direct=127.0.0.1:$port" "port=$((port + 5))"
+consumer_jars=$(scripts/install/kafka-libs.sh "$latest_kafka" mirror) \
+  one "MirrorMaker 2" "$latest_kafka" "$python" tests/compatibility/python/connect.py client=mirrormaker2 \
+  "jars=$(scripts/install/kafka-libs.sh "$latest_kafka" mirror)" "direct=127.0.0.1:$port" "port=$((port + 5))"
 
 case $mode in
   errors) provoke_others ;;

@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 need_rust
 need_java
-for jars in "$latest_kafka broker" "4.3.0 client" "$latest_kafka client"; do scripts/install/kafka-libs.sh $jars >/dev/null; done
+for jars in "$latest_kafka broker" "$latest_kafka client"; do scripts/install/kafka-libs.sh $jars >/dev/null; done
 scripts/install/java-classes.sh soak >/dev/null
 scripts/install/python-env.sh >/dev/null
 scripts/install/go-clients.sh tests/compatibility/go >/dev/null

@@ -45,7 +45,7 @@ isolate_engine() {
 }
 
 start_kafka() {
-  scripts/kafka/kafka-node.sh 4.3.0 "$work/kafka" >"$work/kafka.log" 2>&1 </dev/null &
+  scripts/kafka/kafka-node.sh "$latest_kafka" "$work/kafka" >"$work/kafka.log" 2>&1 </dev/null &
   eventually "Kafka has started" grep -q "Kafka Server started" "$work/kafka.log"
 }
 

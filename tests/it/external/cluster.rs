@@ -80,7 +80,7 @@ fn limits_come_with_their_sources() {
 
 #[test]
 fn a_changed_limit_is_picked_up_on_demand_and_by_the_periodic_refresh() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let name = kafka.topic("changes", 1, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
     let refreshing = Running::start(&kafka.bootstrap(), &[]).up();
@@ -129,7 +129,7 @@ fn a_topic_is_found_by_its_id_before_a_refresh_saw_it() {
 
 #[test]
 fn a_deleted_topic_is_evicted_and_a_recreated_one_has_a_new_id() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let name = kafka.topic("again", 1, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[]).up();
     let first = running.find(&name);
@@ -149,7 +149,7 @@ fn a_deleted_topic_is_evicted_and_a_recreated_one_has_a_new_id() {
 
 #[test]
 fn default_limits_are_tracked_per_broker() {
-    let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::nodes(2));
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(2));
     let name = kafka.create_topic("inherits", 2, 2, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[NO_REFRESH]).up();
     let topic = running.find(&name);
@@ -183,7 +183,7 @@ fn default_limits_are_tracked_per_broker() {
 
 #[test]
 fn cached_limits_survive_a_broker_outage_and_the_control_plane_reconnects() {
-    let kafka = Kafka::start(KAFKA_VERSIONS[0], KafkaOptions::default().apart([1]));
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().apart([1]));
     let name = kafka.topic("orders", 1, &[]).name;
     let running = Running::start(&kafka.bootstrap(), &[]).up();
     let topic = running.find(&name);

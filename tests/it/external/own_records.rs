@@ -10,7 +10,7 @@ use kafka_protocol::records::{Record, RecordBatchDecoder};
 use sizegate_cluster::{NewRecord, PendingWrite, Producer, RecordLocation, WriteError};
 use sizegate_test_support::fixtures::secured::{WRITE, allow, secured_kafka};
 use sizegate_test_support::kafka::PLAIN_USER;
-use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, admin, unique};
+use sizegate_test_support::{KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, admin, unique};
 
 use crate::external::cluster_security::sasl;
 use crate::external::control_plane::Running;
@@ -108,7 +108,7 @@ fn records_are_stored_intact_at_their_acknowledged_offsets() {
 
 #[test]
 fn records_for_a_missing_topic_are_delivered_once_it_is_created() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let running = running(kafka);
     let producer = running.cluster.producer(ROOM);
     let late = unique("own-late");
@@ -133,7 +133,7 @@ fn records_for_a_missing_topic_are_delivered_once_it_is_created() {
 
 #[test]
 fn a_full_buffer_rejects_writes_immediately_without_affecting_other_producers() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let running = running(kafka);
     let absent = unique("own-absent");
     let here = kafka.topic("own-room", 1, &[]).name;
@@ -163,7 +163,7 @@ fn a_full_buffer_rejects_writes_immediately_without_affecting_other_producers() 
 
 #[test]
 fn a_record_over_the_topics_limit_is_refused_alone() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka
         .topic("own-large", 1, &[("max.message.bytes", "5000")])
         .name;
@@ -225,7 +225,7 @@ fn write_on(producer: &Producer, topic: &str, from: usize, count: usize) -> Vec<
 
 #[test]
 fn no_record_is_lost_or_duplicated_when_the_leader_is_killed_or_paused() {
-    let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::nodes(3).apart(1..=3));
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::nodes(3).apart(1..=3));
     let topic = unique("own-moved");
     kafka.create_topic(&topic, 1, 3, &[("min.insync.replicas", "2")]);
     let running = running(&kafka).up();

@@ -255,7 +255,7 @@ impl<'a> Shop<'a> {
 fn the_page_supports_the_on_call_workflow_in_a_real_browser() {
     // The cluster cannot be shared, because the topics have fixed, realistic names and the page
     // lists every topic.
-    let kafka = Kafka::start("4.3.0", KafkaOptions::default());
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let mut shop = Shop::open(&kafka);
     let _connected = shop.trade();
     shop.linger();
@@ -326,7 +326,7 @@ impl Drop for Waiting {
 #[test]
 fn a_healthy_system_shows_only_its_few_refusals() {
     // The page lists every topic, so the cluster cannot be shared.
-    let kafka = Kafka::start("4.3.0", KafkaOptions::default());
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     kafka.create_topic("orders", 1, 1, &[("max.message.bytes", "524288")]);
     for name in ["orders-dlt", PAYMENTS, "shipments", "clicks", EVENTS] {
         kafka.create_topic(name, 1, 1, &[]);

@@ -10,7 +10,7 @@ use sizegate_test_support::kafka::{SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, http, ports, programs,
+    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, eventually, http, ports, programs,
 };
 
 use crate::readme::document;
@@ -74,7 +74,7 @@ fn what_it_prints(line: &str) -> String {
 
 #[test]
 fn each_client_of_the_quick_start_is_refused_by_sizegate_at_its_default_settings() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let first_port = ports::free_ports(12);
     let (sizegate, admin) = started_as_shown(kafka, first_port);
     let log = sizegate.stdout() + &sizegate.stderr();
@@ -169,7 +169,7 @@ fn the_guide_to_tls_and_scram_works_and_its_certificate_prevents_direct_access()
             ..KafkaOptions::default()
         };
         let kafka = Kafka::start(
-            KAFKA_VERSIONS[1],
+            LATEST_KAFKA,
             if requires_certificate {
                 options.property(key, value)
             } else {

@@ -20,7 +20,7 @@ pub(crate) use host::oauth_server_address;
 use super::certs::Certs;
 use super::client::{Connection, Topic};
 use super::process::{Supervised, new_dir};
-use super::{admin, eventually, lock, ports, programs, toolchain, unique};
+use super::{LATEST_KAFKA, admin, eventually, lock, ports, programs, toolchain, unique};
 
 /// The name and password of the PLAIN user on a broker with `sasl`.
 pub const PLAIN_USER: (&str, &str) = ("alice", "alice-pw");
@@ -159,12 +159,21 @@ impl Kafka {
     /// [`Self::topic`] for unique topic names, and change nothing that another test could observe.
     /// A test's topics are deleted when the test ends.
     pub fn shared(version: &str) -> &'static Self {
+        Self::shared_as(version, version)
+    }
+
+    /// Returns another shared cluster of the latest release, for tests that need two clusters.
+    pub fn second() -> &'static Self {
+        Self::shared_as("second", LATEST_KAFKA)
+    }
+
+    fn shared_as(name: &str, version: &str) -> &'static Self {
         toolchain::require("a Kafka broker");
         static SHARED: Mutex<Option<HashMap<String, &'static Kafka>>> = Mutex::new(None);
         // Ignore poisoning: if one test fails to start the broker, the next test tries again.
         let mut shared = lock(&SHARED);
         let shared = shared.get_or_insert_default();
-        if let Some(kafka) = shared.get(version) {
+        if let Some(kafka) = shared.get(name) {
             return kafka;
         }
         // The broker gets its own process, because some tests send requests that may exhaust its
@@ -172,7 +181,7 @@ impl Kafka {
         let options = KafkaOptions::default().apart([1]);
         let kafka = Box::leak(Box::new(Self::start(version, options)));
         kafka.is_shared = true;
-        shared.insert(version.to_string(), kafka);
+        shared.insert(name.to_string(), kafka);
         kafka
     }
 

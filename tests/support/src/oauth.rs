@@ -21,8 +21,7 @@ use crate::kafka::oauth_server_address;
 use crate::process::{Supervised, new_dir};
 use crate::programs::{repo, script};
 use crate::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, eventually, http,
-    unique,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, eventually, http, unique,
 };
 
 /// Returns the shared broker that uses [`options`]. The listeners at `sasl_bootstrap()` and
@@ -30,7 +29,7 @@ use crate::{
 /// authentication, so the helper methods of [`Kafka`] still work.
 pub fn kafka() -> &'static Kafka {
     static KAFKA: OnceLock<Kafka> = OnceLock::new();
-    KAFKA.get_or_init(|| Kafka::start(KAFKA_VERSIONS[1], options()))
+    KAFKA.get_or_init(|| Kafka::start(LATEST_KAFKA, options()))
 }
 
 /// Returns the options of a cluster whose SASL listeners accept only the OAuth server's tokens. A

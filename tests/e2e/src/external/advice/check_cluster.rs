@@ -330,7 +330,7 @@ fn check_finds_misconfigured_topics_and_its_commands_fix_them() {
 /// fix.
 #[test]
 fn applying_the_fixes_from_check_repeatedly_converges_without_reverting_any() {
-    let kafka = Kafka::start("4.3.0", KafkaOptions::default());
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     // The broker's default limit, which topics inherit, is smaller than the batches that clients
     // build.
     kafka.alter_broker_config("", &[("message.max.bytes", Some("600000"))]);
@@ -595,7 +595,7 @@ fn check_reports_misconfigured_inconsistent_and_unreachable_brokers() {
         .property("replica.fetch.max.bytes", "500000")
         .property("replica.fetch.response.max.bytes", "900000")
         .property("fetch.max.bytes", "700000");
-    let kafka = Kafka::start("4.3.0", options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     kafka.topic("plain", 1, &[]);
     // `socket.request.max.bytes` is below both the brokers' batch limit and sizegate's
     // `frame_bytes`.

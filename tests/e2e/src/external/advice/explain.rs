@@ -30,7 +30,7 @@ fn run(kafka: &Kafka, topic: &str, arguments: &[String]) -> CommandOutput {
 /// result with the verdict of `explain`.
 #[test]
 fn explain_predicts_which_layer_refuses_a_java_producers_record() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     let wide = kafka.topic("foretold", 1, &[("max.message.bytes", "2097152")]);
     let plain = kafka.topic("foretold", 1, &[]);
@@ -91,7 +91,7 @@ fn explain_predicts_which_layer_refuses_a_java_producers_record() {
 
 #[test]
 fn explain_reports_an_unknown_topic_an_impossible_size_and_an_unreachable_cluster() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let absent = run(kafka, "no-such-topic", &[]);
     assert_eq!((absent.code, absent.out.as_str()), (2, ""));
     assert!(
@@ -114,7 +114,7 @@ fn explain_reports_an_unknown_topic_an_impossible_size_and_an_unreachable_cluste
 
 #[test]
 fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("http", 1, &[("max.message.bytes", "65536")]);
     let sizegate = Sizegate::start(kafka, "");
     let ask =
@@ -218,7 +218,7 @@ fn the_explain_api_matches_the_command_and_rejects_invalid_requests() {
 /// that default minus the headroom.
 #[test]
 fn the_explain_api_and_the_command_apply_the_same_family_limit() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("kept", 1, &[("max.message.bytes", "5000000")]);
     let dead = kafka.topic("kept-dead", 1, &[]);
     let families = format!(

@@ -8,7 +8,8 @@ use serde_json::Value;
 use sizegate_test_support::batch::{Codec, Record};
 use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::{
-    Connection, Kafka, LATEST_KAFKA, Part, Sizegate, batch, batch_of_bytes, command, programs,
+    Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Sizegate, batch, batch_of_bytes,
+    command, programs,
 };
 
 const RULES: &str = "rules:\n\
@@ -122,7 +123,7 @@ fn found(scan: &Value, verdict: &str) -> Over {
 
 #[test]
 fn scan_gives_the_same_verdicts_as_producing_the_batches_through_sizegate() {
-    for version in ["4.3.0", LATEST_KAFKA] {
+    for version in KAFKA_VERSIONS {
         let kafka = Kafka::shared(version);
         let sizegate = Sizegate::start(kafka, RULES);
         for (kind, verdict) in [

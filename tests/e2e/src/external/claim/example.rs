@@ -17,7 +17,7 @@ use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::{repo, script};
 use sizegate_test_support::stores::{SECRET, Server, Store};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, Topic, admin, batch, unique,
+    Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, Topic, admin, batch, unique,
 };
 
 const SIGNING_KEY: &str = "the-signing-key-of-the-example-tests";
@@ -107,7 +107,7 @@ struct Offloaded {
 
 impl Offloaded {
     fn new(store: Store) -> Self {
-        let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+        let kafka = Kafka::shared(LATEST_KAFKA);
         let topic = kafka.topic("example", 1, &[]);
         kafka.create_topic(&format!("{}.claim.missing", topic.name), 1, 1, &[]);
         Self {

@@ -67,7 +67,7 @@ impl Deployment {
 fn mirror_cluster() -> &'static Kafka {
     static MIRROR: LazyLock<Kafka> = LazyLock::new(|| {
         Kafka::start(
-            "4.3.0",
+            LATEST_KAFKA,
             KafkaOptions::default().cluster_id("bWlycm9yIG9mIHRlc3RzLg"),
         )
     });

@@ -16,7 +16,6 @@ use crate::external::claim::streams::{deploy, produce, rule};
 
 /// The time after which a consumer stops waiting for records and exits.
 const CONSUMER_RUN_TIME: Duration = Duration::from_mins(3);
-const VERSION: &str = "4.3.0";
 /// A value size that exceeds MirrorMaker's default limits. The test does not raise those limits.
 const VALUE_BYTES: usize = 2_000_000;
 const SOURCE_KEY: &str = "{id: east-1, secret: 'the secret of the source cluster, 1'}";
@@ -77,7 +76,7 @@ impl MirrorMaker {
         ];
         lines.extend(frugal.map(str::to_owned));
         lines.extend(settings.iter().map(|line| line.replace("TARGET", &west)));
-        let program = Program::mirror_maker(VERSION);
+        let program = Program::mirror_maker(LATEST_KAFKA);
         let file = properties(program.dir(), "mm2", &lines);
         Self {
             running: program.raw_arg(file).spawn(),
@@ -125,7 +124,7 @@ impl MirrorMaker {
 
 /// Returns the SHA-256 of each value that a Java consumer receives.
 fn received(sizegate: &Sizegate, topic: &Topic, records: usize) -> Vec<String> {
-    let read = Program::java("Originals", VERSION)
+    let read = Program::java("Originals", LATEST_KAFKA)
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", &topic.name)
         .arg("records", records)
@@ -151,7 +150,7 @@ fn assert_untrusted(sizegate: &Sizegate, topic: &Topic, originals: &[String]) {
 
 #[test]
 fn mirrored_tickets_are_redeemed_only_if_their_origin_is_trusted() {
-    let mut east = deploy(Kafka::shared(VERSION));
+    let mut east = deploy(Kafka::second());
     let stem = unique("mirrored");
     let create = |name, configs| {
         let name = format!("{stem}-{name}");

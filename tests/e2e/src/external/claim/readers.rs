@@ -14,8 +14,6 @@ use sizegate_test_support::{
 
 use crate::external::claim::redeem::{Ask, Folder, consume, open, sha256, value};
 
-const VERSION: &str = "4.3.0";
-
 fn produce(sizegate: &Sizegate, topic: &Topic, partition: i32, records: Vec<Record>) {
     let sent = Part::at(topic, partition, batch(records).build());
     let response = Connection::open(sizegate.bootstrap()).produce(9, -1, &[sent]);
@@ -29,7 +27,7 @@ fn a_kafka_streams_word_count_receives_the_original_values() {
     let sizegate = folder.start(kafka, "");
     let input = kafka.topic("claims", 2, &[]);
     let output = kafka.topic("counts", 1, &[]);
-    let program = Program::java_with("StreamsWordCount", VERSION, "streams");
+    let program = Program::java_with("StreamsWordCount", LATEST_KAFKA, "streams");
     let state = program.dir().join("state");
     let done = program
         .arg("bootstrap", sizegate.bootstrap())
@@ -50,7 +48,7 @@ fn a_kafka_streams_word_count_receives_the_original_values() {
 
 #[test]
 fn a_connect_sink_writes_originals() {
-    let kafka = Kafka::shared(VERSION);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let folder = Folder::new();
     let sizegate = folder.start(kafka, "");
     let topic = kafka.topic("claims", 1, &[]);
@@ -66,7 +64,7 @@ fn a_connect_sink_writes_originals() {
             .map(|line| Record::value(line.as_str()))
             .collect(),
     );
-    let worker = Program::connect_worker(VERSION);
+    let worker = Program::connect_worker(LATEST_KAFKA);
     let dir = worker.dir().to_path_buf();
     let file = dir.join("sink.txt");
     let strings = "org.apache.kafka.connect.storage.StringConverter";

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use serde_json::Value;
 use sizegate_test_support::programs::Output;
-use sizegate_test_support::{Kafka, Program, Sizegate, Topic};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, Program, Sizegate, Topic};
 
 /// The rules, by topic prefix. `guilty*` limits a record to 2,000 bytes. `large*` limits a record
 /// to 20,000 bytes, which is more than a Java producer's default `batch.size`. `whole*` limits a
@@ -28,7 +28,7 @@ const BOTH: [(&str, &str); 2] = [("guilty", ONE_GUILTY), ("whole", NONE_GUILTY)]
 
 fn pair() -> (&'static Kafka, &'static Sizegate) {
     static PROXY: OnceLock<Sizegate> = OnceLock::new();
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     (kafka, PROXY.get_or_init(|| Sizegate::start(kafka, RULES)))
 }
 

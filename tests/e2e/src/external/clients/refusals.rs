@@ -160,7 +160,7 @@ fn java_delivers_every_record_of_a_refused_batch_if_none_is_oversized() {
 
 #[test]
 fn an_older_java_client_fails_fast_instead_of_splitting_a_batch_forever() {
-    let (kafka, sizegate) = pair("4.3.0");
+    let (kafka, sizegate) = pair(LATEST_KAFKA);
     let topic = topic(kafka, 10_000);
     let output = Program::java("SendSizes", "3.9.1")
         .arg("bootstrap", sizegate.bootstrap())
@@ -205,7 +205,7 @@ fn python_producers_keep_working_after_a_refused_batch() {
 
 #[test]
 fn kafkajs_keeps_sending_to_all_partitions_after_a_refusal() {
-    let (kafka, sizegate) = pair("4.3.0");
+    let (kafka, sizegate) = pair(LATEST_KAFKA);
     let topic = kafka.topic("kafkajs", 2, &[("max.message.bytes", "2000")]);
     let output = Program::node("kafkajs.js")
         .arg("bootstrap", sizegate.bootstrap())

@@ -140,7 +140,7 @@ fn streams_counts_words_exactly_once() {
     let (kafka, sizegate) = pair(LATEST_KAFKA);
     let input = kafka.topic("words-in", 2, &[]);
     let output = kafka.topic("words-out", 1, &[]);
-    let program = Program::java_with("StreamsWordCount", "4.3.0", "streams");
+    let program = Program::java_with("StreamsWordCount", LATEST_KAFKA, "streams");
     let state = program.dir().join("state");
     let done = program
         .arg("bootstrap", sizegate.bootstrap())
@@ -174,9 +174,9 @@ fn a_share_group_accepts_every_record_and_gets_a_released_one_again() {
 
 #[test]
 fn connect_copies_a_file_through_a_topic_into_another_file() {
-    let (kafka, sizegate) = pair("4.3.0");
+    let (kafka, sizegate) = pair(LATEST_KAFKA);
     let topic = kafka.topic("connect", 1, &[]);
-    let worker = Program::connect_worker("4.3.0");
+    let worker = Program::connect_worker(LATEST_KAFKA);
     let dir = worker.dir().to_path_buf();
     let lines: Vec<String> = (0..100).map(|n| format!("line {n}")).collect();
     let source = dir.join("in.txt");
@@ -418,7 +418,7 @@ fn a_broker_that_joins_later_is_reached_through_the_proxy() {
 
 #[test]
 fn identically_configured_proxies_advertise_the_same_hosts_and_port_offsets() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("replicas", 1, &[]);
     let brokers = |sizegate: &Sizegate| {
         let metadata = admin::metadata(&mut Connection::open(sizegate.bootstrap()), &[&topic.name]);
@@ -449,7 +449,7 @@ fn identically_configured_proxies_advertise_the_same_hosts_and_port_offsets() {
 
 #[test]
 fn a_proxy_started_while_kafka_is_down_reports_it_and_becomes_ready_later() {
-    let kafka = Kafka::start("4.3.0", KafkaOptions::default().apart([1]));
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default().apart([1]));
     kafka.kill(1);
     let sizegate = Sizegate::builder(&kafka.bootstrap()).start_unready();
     let said = eventually(HANG_TIMEOUT, "/readyz names the broker", || {

@@ -50,7 +50,7 @@ fn changes(ran: &CommandOutput) -> Vec<(String, String, u64, u64)> {
 #[test]
 fn align_plans_and_applies_changes_until_a_family_is_aligned() {
     // Use a dedicated cluster, so that other tests' topics are not detected as families.
-    let kafka = Kafka::start("4.3.0", KafkaOptions::default());
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let dead_letters = kafka.create_topic("orders-dlt", 1, 1, &[("segment.bytes", "2097152")]);
     for (topic, configs) in [
         ("orders", &[("max.message.bytes", "10000000")][..]),

@@ -8,13 +8,11 @@ use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::{Running, properties, worker_properties};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, Kafka, Part, Program, Record, Sizegate, Topic, batch, command,
-    eventually, http, ports,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    command, eventually, http, ports,
 };
 
 use crate::external::claim::delivery::claim_check;
-
-const VERSION: &str = "4.3.0";
 
 /// A topic that a connector reads, and its dead-letter topic.
 struct Pair {
@@ -40,7 +38,7 @@ impl Pair {
 /// Sends random values of these sizes in order, and returns the result of each. The values are not
 /// valid JSON, so Connect treats all of them as dead letters.
 fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> {
-    let output = Program::java("SendSizes", VERSION)
+    let output = Program::java("SendSizes", LATEST_KAFKA)
         .arg("bootstrap", bootstrap)
         .arg("topic", &topic.name)
         .arg("values", values)
@@ -53,7 +51,7 @@ fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> 
 /// Starts a Connect worker with one file sink per entry. Each entry has a topic, its dead-letter
 /// topic and extra settings.
 fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
-    let mut worker = Program::connect_worker(VERSION);
+    let mut worker = Program::connect_worker(LATEST_KAFKA);
     let dir = worker.dir().to_path_buf();
     let json = "org.apache.kafka.connect.json.JsonConverter";
     worker = worker.raw_arg(worker_properties(&dir, bootstrap, json, 0));
@@ -96,7 +94,7 @@ fn wait_for_dead_letters(kafka: &Kafka, worker: &Running, dead: &str, count: i64
 
 #[test]
 fn the_readmes_quick_start_keeps_the_dead_letter_of_every_record_that_it_accepts() {
-    let kafka = Kafka::shared(VERSION);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let block = Guide::read("README.md").block("sizegate run");
     let line = block.lines().last().unwrap();
     let line = line.replace("localhost:9092", &kafka.bootstrap());
@@ -131,7 +129,7 @@ fn the_readmes_quick_start_keeps_the_dead_letter_of_every_record_that_it_accepts
 
 #[test]
 fn a_declared_member_that_the_replica_has_not_listed_stores_an_older_records_dead_letter() {
-    let kafka = Kafka::shared(VERSION);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("older", 1, &[]);
     let dead = format!("{}.failed", main.name);
     let older = [Part::new(
@@ -161,7 +159,7 @@ fn a_declared_member_that_the_replica_has_not_listed_stores_an_older_records_dea
 /// but its dead-letter producer has the `max.request.size` that `check` advises.
 #[test]
 fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
-    let kafka = Kafka::shared(VERSION);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let [watched, kept, raised] = ["watched", "kept", "raised"].map(|stem| Pair::new(kafka, stem));
     let families = format!(
         "families:\n  detect: false\n  members:\n{}{}{}",
@@ -255,7 +253,7 @@ fn an_enforced_family_keeps_connect_from_dropping_oversized_dead_letters() {
 /// default limit.
 #[test]
 fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
-    let kafka = Kafka::shared(VERSION);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("first-start", 1, &[]);
     let dead = format!("{}-dlq", main.name);
     let sizegate = Sizegate::start(
@@ -282,7 +280,7 @@ fn connect_creates_its_dead_letter_topic_and_no_accepted_record_is_lost() {
 /// keeps objects.
 #[test]
 fn a_dead_letter_topic_of_thirty_days_receives_the_dead_letters_of_offloaded_values() {
-    let kafka = Kafka::shared(VERSION);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let store = Store::folder();
     let [declared, detected] = ["declared", "detected"].map(|stem| Pair::new(kafka, stem));
     for pair in [&declared, &detected] {

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response,
-    Sizegate, Topic, batch, command, eventually, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record,
+    Response, Sizegate, Topic, batch, command, eventually, unique,
 };
 
 use crate::external::limit_changes::{SOON, applies, fresh, time};
@@ -174,7 +174,7 @@ fn a_batch_too_large_for_the_dead_letter_topic_is_refused_at_the_main_topic() {
 /// could bypass them.
 #[test]
 fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     let sizegate = Sizegate::start(kafka, &config(&main.name, ""));
     let found = family(&sizegate, &main.name).expect("the family");
@@ -188,7 +188,7 @@ fn family_limits_are_enforced_as_soon_as_the_proxy_is_ready() {
 fn a_warn_only_or_detected_family_logs_its_gap_and_lowers_no_limit() {
     // Use a dedicated broker. The proxy logs only the first detected member, so other tests'
     // topics could keep this test's member out of the log.
-    let kafka = &Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
+    let kafka = &Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     for (yaml, membership) in [
         (config(&main.name, ", alignment: warn"), "configured"),
@@ -267,7 +267,7 @@ fn raising_a_members_limit_at_the_broker_promptly_raises_the_family_limit() {
 /// the topics' limits.
 #[test]
 fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
     // For a record without a key or headers, the Java producer's estimate is 87 bytes more than the
     // value.
@@ -343,7 +343,7 @@ fn the_dead_letter_producers_max_request_size_limits_the_main_topic() {
 
 #[test]
 fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
     let rules = format!(
         "rules: [{{name: dead, topics: [{}], limits: {{record_bytes: 100KiB, batch_bytes: 300KiB}}}}]\n",
@@ -423,7 +423,7 @@ fn a_refusal_at_the_main_topic_names_the_member_rule_that_caused_it() {
 
 #[test]
 fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("family", 1, &[]);
     let sizegate = Sizegate::builder(&kafka.bootstrap())
         .cluster("admin: {refresh_interval: 2s}")
@@ -455,7 +455,7 @@ fn the_family_limit_is_updated_when_members_are_created_and_deleted() {
 
 #[test]
 fn members_without_a_rule_inherit_the_main_topics_limits_plus_headroom() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "2000000");
     let sizegate = Sizegate::start(
         kafka,
@@ -499,7 +499,7 @@ fn members_without_a_rule_inherit_the_main_topics_limits_plus_headroom() {
 
 #[test]
 fn the_refusal_of_an_uncompressed_dead_letter_names_the_main_topics_codec() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "1048588");
     kafka.alter_topic_config(&dlt.name, &[("compression.type", Some("lz4"))]);
     let sizegate = Sizegate::start(kafka, &config(&main.name, ", alignment: warn"));
@@ -538,7 +538,7 @@ fn the_refusal_of_an_uncompressed_dead_letter_names_the_main_topics_codec() {
 
 #[test]
 fn a_dead_letter_is_refused_once_its_stack_trace_headers_exceed_the_limit() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "1048588");
     let sizegate = Sizegate::start(kafka, &config(&main.name, ", alignment: warn"));
     let mut connection = Connection::open(sizegate.bootstrap());
@@ -569,7 +569,7 @@ fn a_dead_letter_is_refused_once_its_stack_trace_headers_exceed_the_limit() {
 
 #[test]
 fn a_value_that_grows_at_each_hop_is_refused_where_it_no_longer_fits() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("family", 1, &[]);
     let hops = [0, 1].map(|n| kafka.create_topic(&format!("{}-retry-{n}", main.name), 1, 1, &[]));
     let sizegate = Sizegate::start(kafka, &config(&main.name, ""));
@@ -597,7 +597,7 @@ fn a_value_that_grows_at_each_hop_is_refused_where_it_no_longer_fits() {
 
 #[test]
 fn raising_only_the_main_topic_reports_a_gap_and_keeps_the_family_limit() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("family", 1, &[("max.message.bytes", "10000000")]);
     let dlt = kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, &[]);
     let sizegate = Sizegate::start(kafka, &config(&main.name, ""));
@@ -623,7 +623,7 @@ fn raising_only_the_main_topic_reports_a_gap_and_keeps_the_family_limit() {
 
 #[test]
 fn a_member_limit_below_the_headroom_is_an_error_and_is_not_enforced() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "60000");
     let sizegate = Sizegate::start(kafka, &config(&main.name, ""));
     known(&sizegate, &main.name, &dlt.name);
@@ -635,7 +635,7 @@ fn a_member_limit_below_the_headroom_is_an_error_and_is_not_enforced() {
 
 #[test]
 fn observe_mode_forwards_and_reports_a_batch_above_the_family_limit() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     let sizegate = Sizegate::start(kafka, &format!("mode: observe\n{}", config(&main.name, "")));
     known(&sizegate, &main.name, &dlt.name);
@@ -656,7 +656,7 @@ fn observe_mode_forwards_and_reports_a_batch_above_the_family_limit() {
 
 #[test]
 fn a_reload_applies_changes_to_families() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka, "200000");
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");
@@ -693,7 +693,7 @@ fn a_reload_applies_changes_to_families() {
 
 #[test]
 fn a_member_that_does_not_exist_is_listed_as_absent_and_imposes_no_limit() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let main = kafka.topic("family", 1, &[]);
     let lost = unique("lost");
     let sizegate = Sizegate::start(
@@ -717,7 +717,7 @@ fn a_member_that_does_not_exist_is_listed_as_absent_and_imposes_no_limit() {
 #[test]
 fn detected_families_share_one_log_line_and_get_none_if_their_finding_is_ignored() {
     // Use a dedicated broker, because other tests' families would be logged too.
-    let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     for main in ["a0", "a1", "a2", "b", "zz"] {
         kafka.create_topic(main, 1, 1, &[]);
         kafka.create_topic(&format!("{main}-dlt"), 1, 1, &[]);
@@ -747,7 +747,7 @@ fn detected_families_share_one_log_line_and_get_none_if_their_finding_is_ignored
 
 #[test]
 fn only_a_limited_number_of_declared_members_is_logged() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let prefix = unique("many");
     for n in 0..21 {
         kafka.create_topic(&format!("{prefix}-{n}-main"), 1, 1, &[]);

@@ -9,7 +9,7 @@ use serde_json::Value;
 use sizegate_test_support::programs::Running;
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Record, Sizegate,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
     batch, eventually, unique,
 };
 
@@ -25,7 +25,7 @@ struct Chain<'a> {
 
 impl Chain<'static> {
     fn new() -> Self {
-        Chain::on(Kafka::shared(KAFKA_VERSIONS[1]))
+        Chain::on(Kafka::shared(LATEST_KAFKA))
     }
 }
 
@@ -91,7 +91,7 @@ impl<'a> Chain<'a> {
     }
 
     fn application(&self, sizegate: &Sizegate, args: &[(&str, &str)]) -> Running {
-        let program = Program::java_with("SpringChain", "4.3.0", "spring")
+        let program = Program::java_with("SpringChain", LATEST_KAFKA, "spring")
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &self.main)
             .limit(HANG_TIMEOUT);
@@ -151,7 +151,7 @@ fn is_stuck_at(application: &Running, chain: &Chain<'_>, topic: &str) {
 fn a_dead_letter_that_outgrows_its_topic_blocks_the_partition_until_it_is_aligned() {
     // Use a dedicated broker. The proxy logs only the first 20 family members, so other tests'
     // topics could keep this test's members out of the log.
-    let kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
+    let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let chain = Chain::on(&kafka);
     let sizegate = Sizegate::start(chain.kafka, "");
     // The proxy detects the family and reports its gap before any record is sent.
@@ -260,7 +260,7 @@ fn the_largest_accepted_record_reaches_its_dead_letter_topic_without_a_declarati
 #[test]
 fn declared_members_that_the_replica_has_not_listed_accept_an_older_record() {
     let chain = Chain {
-        kafka: Kafka::shared(KAFKA_VERSIONS[1]),
+        kafka: Kafka::shared(LATEST_KAFKA),
         main: unique("notes"),
     };
     let main = chain.kafka.create_topic(&chain.main, 1, 1, &[]);

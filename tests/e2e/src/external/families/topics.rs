@@ -48,7 +48,7 @@ fn findings(main: &str, yaml: &str) -> Vec<Value> {
 }
 
 fn start_spring(sizegate: &Sizegate, topic: &str, settings: &[(&str, &str)]) -> Running {
-    let program = Program::java_with("SpringFirstStart", "4.3.0", "spring")
+    let program = Program::java_with("SpringFirstStart", LATEST_KAFKA, "spring")
         .arg("bootstrap", sizegate.bootstrap())
         .arg("topic", topic)
         .limit(Duration::from_mins(5));

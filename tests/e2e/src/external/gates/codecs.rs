@@ -5,8 +5,8 @@ use serde_json::json;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::batch::{Batch, random};
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Part, Program, Record, Response,
-    Sizegate, Topic, batch, batch_of_bytes,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Response, Sizegate,
+    Topic, batch, batch_of_bytes,
 };
 
 const ABOVE: usize = 10_000;
@@ -116,7 +116,7 @@ fn the_neighbours_of_a_refused_batch_are_stored_with_and_without_acks() {
 
 #[test]
 fn an_incompressible_batch_passes_unless_the_rule_disables_the_exemption() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let lenient = Sizegate::start(kafka, &rule(""));
     let strict = Sizegate::start(kafka, &rule(", unless_incompressible: false"));
     let topic = kafka.topic("codec", 1, &[]);
@@ -189,7 +189,7 @@ fn malformed_batches_and_requests_with_many_batches_do_not_bypass_the_codec_gate
 
 #[test]
 fn the_codec_gate_honours_observe_mode_and_a_rules_error_code_and_remedy() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("codec", 1, &[]);
     let large = || of_bytes(2 * ABOVE, Codec::None);
     for mode in ["observe", "enforce"] {

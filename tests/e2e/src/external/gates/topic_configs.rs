@@ -162,7 +162,7 @@ fn create_topics_refuses_only_the_topics_that_violate_their_rule() {
 
 #[test]
 fn the_api_shows_the_config_bounds_and_codecs_of_a_topics_rule() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let name = kafka.topic("gov-shown", 1, &[]).name;
     let codecs = "    codecs: {allow: [zstd, snappy], above: 100KiB}\n";
     let sizegate = Sizegate::start(kafka, &format!("{RULE}{codecs}"));
@@ -285,7 +285,7 @@ fn no_alter_configs_operation_can_set_a_value_that_the_rule_forbids() {
 
 #[test]
 fn an_override_outside_the_bounds_may_be_repeated_but_not_changed() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, RULE);
     let max = "max.message.bytes";
     let retention = "retention.ms";
@@ -422,7 +422,7 @@ fn broker_configs_are_checked_only_if_the_rule_includes_brokers() {
 
 #[test]
 fn observe_mode_forwards_and_reports_a_forbidden_config() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let rule = RULE.replace("    topics:", "    action: observe\n    topics:");
     let mode = format!("mode: observe\n{RULE}");
     for yaml in [rule, mode] {

@@ -580,11 +580,11 @@ fn a_stuck_librdkafka_consumer_is_detected_despite_prefetching() {
 
 #[test]
 fn a_spring_consumer_whose_error_handler_seeks_back_is_reported_as_stuck() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
     for mode in ["record", "batch"] {
         let topic = with_a_large_record(kafka, "spring");
-        Program::java_with("SpringReturns", "4.3.0", "spring")
+        Program::java_with("SpringReturns", LATEST_KAFKA, "spring")
             .arg("bootstrap", sizegate.bootstrap())
             .arg("topic", &topic.name)
             .arg("mode", mode)
@@ -600,9 +600,9 @@ fn a_spring_consumer_whose_error_handler_seeks_back_is_reported_as_stuck() {
 
 #[test]
 fn a_connect_sink_task_that_keeps_restarting_or_rewinding_is_reported_as_stuck() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let sizegate = Sizegate::start(kafka, "");
-    let worker = Program::connect_worker("4.3.0");
+    let worker = Program::connect_worker(LATEST_KAFKA);
     let dir = worker.dir().to_path_buf();
     let file = |name: &str, lines: &[String]| properties(&dir, name, lines);
     let bytes = "org.apache.kafka.connect.converters.ByteArrayConverter";

@@ -17,7 +17,7 @@ use std::time::Instant;
 use serde_json::Value;
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::script;
-use sizegate_test_support::{HANG_TIMEOUT, Kafka, Sizegate, eventually, http, ports};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, eventually, http, ports};
 use trouble::Trouble;
 
 use crate::dashboards::{DASHBOARDS, board, deploy, panels};
@@ -250,7 +250,7 @@ fn queries_over(
 
 #[test]
 fn every_query_of_every_dashboard_returns_data_from_a_real_run() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let mut trouble = Trouble::start(kafka);
     let prometheus = Prometheus::start(trouble.sizegate());
     let topic = trouble.topic().to_owned();

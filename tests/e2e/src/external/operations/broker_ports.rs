@@ -11,8 +11,8 @@ use sizegate_protocol::wire::api::METADATA;
 use sizegate_test_support::client::text;
 use sizegate_test_support::scripted::{self, Broker, Request, Step};
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Program, Sizegate, admin,
-    command, eventually, ports,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, Sizegate, admin, command,
+    eventually, ports,
 };
 
 use crate::external::security::client_identity::haproxy::Haproxy;
@@ -247,7 +247,7 @@ fn replicas_resolve_a_port_conflict_identically_and_report_it_while_it_lasts() {
 
 #[test]
 fn real_brokers_that_join_get_ports_until_none_is_left() {
-    let mut kafka = Kafka::start(KAFKA_VERSIONS[1], KafkaOptions::default());
+    let mut kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let start = |bootstrap: &str, keys: &str| Sizegate::builder(bootstrap).node_ports(keys).start();
     let sizegate = start(&kafka.bootstrap(), "count: 2");
     kafka.add_broker();
@@ -288,7 +288,7 @@ fn real_brokers_that_join_get_ports_until_none_is_left() {
 
 #[test]
 fn clients_and_probe_use_advertised_ports_that_differ_from_the_bound_ones() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("translated", 1, &[]);
     // Broker 1 has the second port in both modes.
     for brokers in ["count: 2", "node_ids: 0-1"] {

@@ -9,7 +9,7 @@ use std::{fs, io};
 use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::sizegate::program;
 use sizegate_test_support::{
-    HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Program, eventually, http, ports, unique,
+    HANG_TIMEOUT, Kafka, LATEST_KAFKA, Program, eventually, http, ports, unique,
 };
 
 use crate::deploy::check;
@@ -100,7 +100,7 @@ const REPLICAS: &[&str] = &["127.0.0.2", "127.0.0.3"];
 
 #[test]
 fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("rolling", 3, &[]);
     let fleet = Fleet {
         kafka,
@@ -111,14 +111,14 @@ fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
     balance(fleet.first_port + 1, REPLICAS);
     let bootstrap = format!("127.0.0.1:{}", fleet.first_port);
 
-    let group = Program::java("GroupRead", "4.3.0")
+    let group = Program::java("GroupRead", LATEST_KAFKA)
         .arg("bootstrap", &bootstrap)
         .arg("topic", &topic.name)
         .arg("group", unique("rolling"))
         .arg("records", RECORDS)
         .spawn();
     group.line("both members are reading", |line| line["reading"] == true);
-    let producer = Program::java("IdempotentLoad", "4.3.0")
+    let producer = Program::java("IdempotentLoad", LATEST_KAFKA)
         .arg("bootstrap", &bootstrap)
         .arg("topic", &topic.name)
         .arg("partitions", 3)
@@ -154,7 +154,7 @@ fn a_rolling_restart_disrupts_neither_a_producer_nor_a_consumer_group() {
 
 #[test]
 fn check_ready_queries_the_running_proxy_and_reports_why_it_is_not_ready() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let fleet = Fleet {
         kafka,
         first_port: ports::free_ports(3),

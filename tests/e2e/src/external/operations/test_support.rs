@@ -47,7 +47,7 @@ fn a_broker_stores_batches_of_every_codec() {
 
 #[test]
 fn a_broker_rejects_a_wrong_crc_deduplicates_a_retry_and_applies_a_changed_limit() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("judged", 1, &[]);
     let mut connection = Connection::open(kafka.bootstrap());
     let mut code = |records| connection.produce(11, -1, &[Part::new(&topic, records)])[0].code;
@@ -89,7 +89,7 @@ fn with_acks_0_a_broker_stays_silent_on_success_and_closes_the_connection_on_err
 #[test]
 fn a_killed_broker_restarts_with_its_data_and_another_can_join() {
     let mut kafka = Kafka::start(
-        "4.3.0",
+        LATEST_KAFKA,
         KafkaOptions {
             sasl: true,
             tls: true,

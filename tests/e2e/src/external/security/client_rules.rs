@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_256_USER, SCRAM_512_USER};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic, batch_of_bytes,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Sizegate, Topic, batch_of_bytes,
 };
 
 /// The user name and password for OAUTHBEARER logins. The name is the subject of an unsigned token,
@@ -44,7 +44,7 @@ fn guarded() -> &'static Kafka {
             "listener.name.sasl.plain.connections.max.reauth.ms",
             "600000",
         );
-        Kafka::start(KAFKA_VERSIONS[1], options)
+        Kafka::start(LATEST_KAFKA, options)
     })
 }
 
@@ -81,8 +81,8 @@ fn java(
         _ => format!("username=\"{user}\" password=\"{password}\""),
     };
     let program = match mechanism {
-        "OAUTHBEARER" => Program::java_with_broker_jars(class, KAFKA_VERSIONS[1]),
-        _ => Program::java(class, "4.3.0"),
+        "OAUTHBEARER" => Program::java_with_broker_jars(class, LATEST_KAFKA),
+        _ => Program::java(class, LATEST_KAFKA),
     };
     program
         .arg("bootstrap", sizegate.bootstrap())

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use sizegate_test_support::fixtures::secured::secured_kafka;
-use sizegate_test_support::{HANG_TIMEOUT, Kafka, Sizegate, eventually};
+use sizegate_test_support::{HANG_TIMEOUT, Kafka, LATEST_KAFKA, Sizegate, eventually};
 
 use crate::inputs::unused_address;
 use crate::secrets::{KEYS, Secrets};
@@ -138,7 +138,7 @@ fn echoing_store() -> SocketAddr {
 fn a_store_that_quotes_a_token_does_not_get_it_printed() {
     let secrets = Secrets::new();
     let token = secrets.password.replace(['+', '/'], "");
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let address = echoing_store();
     for (store, options) in [
         (

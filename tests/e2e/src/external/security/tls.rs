@@ -24,7 +24,7 @@ use sizegate_test_support::programs::Output;
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::sizegate::Builder;
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Program, Sizegate, Topic,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Sizegate, Topic,
     admin, batch_of_bytes, eventually, http,
 };
 
@@ -37,7 +37,7 @@ fn guarded() -> &'static Kafka {
             ..KafkaOptions::nodes(2)
         }
         .property("listener.name.tls.ssl.client.auth", "required");
-        Kafka::start(KAFKA_VERSIONS[1], options)
+        Kafka::start(LATEST_KAFKA, options)
     })
 }
 
@@ -83,7 +83,7 @@ fn topic() -> &'static Topic {
 }
 
 fn java(bootstrap: &str, certificate: Option<&str>) -> Program {
-    let program = Program::java("SendSizes", "4.3.0")
+    let program = Program::java("SendSizes", LATEST_KAFKA)
         .arg("bootstrap", bootstrap)
         .arg("topic", &topic().name)
         .arg("values", "100,6000,100")

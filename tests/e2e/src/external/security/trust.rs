@@ -13,7 +13,7 @@ use sizegate_test_support::admin::TopicAcl;
 use sizegate_test_support::client::text;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Sizegate, Topic, batch, command,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch, command,
 };
 
 use crate::trust::claim_check;
@@ -46,7 +46,7 @@ fn secured() -> &'static Kafka {
                 "listener.name.sasl.oauthbearer.sasl.jaas.config",
                 &format!("{security}.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=\"broker\";"),
             );
-        Kafka::start(KAFKA_VERSIONS[1], options)
+        Kafka::start(LATEST_KAFKA, options)
     })
 }
 

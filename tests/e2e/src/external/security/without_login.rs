@@ -19,8 +19,8 @@ use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program,
-    Record, Sizegate, Topic, admin, batch, batch_of_bytes, command, eventually, oauth, unique,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
+    Topic, admin, batch, batch_of_bytes, command, eventually, oauth, unique,
 };
 
 use crate::trust::{claim_check, objects, offloading};
@@ -37,7 +37,7 @@ pub(crate) fn kafka() -> &'static Kafka {
             sasl: true,
             ..KafkaOptions::nodes(2)
         };
-        Kafka::start(KAFKA_VERSIONS[1], options)
+        Kafka::start(LATEST_KAFKA, options)
     })
 }
 

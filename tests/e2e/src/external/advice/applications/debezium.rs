@@ -8,7 +8,7 @@ use super::{advised_settings, config, explain, findings};
 
 /// Writes a schema change of `bytes` bytes to the topic, using Debezium's own schema history class.
 fn record(bootstrap: &str, topic: &Topic, bytes: u32, settings: &[(String, String)]) -> Value {
-    let mut program = Program::java_with("SchemaChange", "4.3.0", "debezium")
+    let mut program = Program::java_with("SchemaChange", LATEST_KAFKA, "debezium")
         .arg("bootstrap", bootstrap)
         .arg("topic", &topic.name)
         .arg("bytes", bytes);

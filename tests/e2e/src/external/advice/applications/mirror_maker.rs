@@ -11,7 +11,7 @@ use crate::external::claim::mirror_maker::MirrorMaker;
 
 #[test]
 fn mirror_maker_copies_the_record_after_either_advice() {
-    let source = Kafka::shared("4.3.0");
+    let source = Kafka::second();
     let target = Kafka::shared(LATEST_KAFKA);
     let proxy = Sizegate::start(target, "");
     let stem = unique("mirrored");

@@ -12,8 +12,8 @@ use sizegate_test_support::batch::compress;
 use sizegate_test_support::client::produce_request;
 use sizegate_test_support::kafka::{PLAIN_USER, SCRAM_512_USER};
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Record, Response,
-    Sizegate, Topic, admin, batch, eventually, unique,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record,
+    Response, Sizegate, Topic, admin, batch, eventually, unique,
 };
 
 use crate::rules_hold::behind::value;
@@ -38,7 +38,7 @@ pub fn guarded(nodes: i32) -> Kafka {
         "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     )
     .property("super.users", "User:ANONYMOUS");
-    let kafka = Kafka::start(KAFKA_VERSIONS[1], options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     for (principal, operations) in [
         ("User:alice", [READ, WRITE, DESCRIBE]),
         ("User:carol", [DESCRIBE, DESCRIBE_CONFIGS, DESCRIBE]),
@@ -233,7 +233,7 @@ fn odd(codec: Codec, records: usize) -> Bytes {
 #[test]
 fn a_batch_that_the_broker_rewrites_is_measured_at_its_rewritten_size() {
     const RECORDS: usize = 702;
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let unique = unique("rewritten");
     let topic = |stem: &str, compression: &str| {
         kafka.create_topic(

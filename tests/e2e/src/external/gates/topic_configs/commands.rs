@@ -1,6 +1,6 @@
 //! Tests that `explain --set` and `check` agree with the `config` gate.
 
-use sizegate_test_support::{KAFKA_VERSIONS, Kafka, LATEST_KAFKA, unique};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, unique};
 
 use super::{Pair, file, sizegate};
 use crate::governed::{MAX, RULE, families};
@@ -97,7 +97,7 @@ fn explain_set_predicts_the_verdict_of_the_config_gate() {
 
 #[test]
 fn check_finds_topics_whose_configs_violate_their_rule() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let stem = unique("checked");
     let configs = [(MAX, "20000000"), ("compression.type", "gzip")];
     kafka.create_topic(&format!("{stem}-wrong"), 1, 1, &configs);

@@ -1,7 +1,7 @@
 //! Tests that the `config` gate keeps a change from opening a gap in a family.
 
 use sizegate_test_support::sizegate::program;
-use sizegate_test_support::{Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Sizegate, unique};
+use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Sizegate, unique};
 
 use super::{Pair, appears, becomes, file, replace};
 use crate::governed::{MAX, change, create, families, is_refused, set};
@@ -166,7 +166,7 @@ fn a_warn_only_family_allows_and_reports_a_change_that_opens_a_gap() {
 /// Runs `align --apply` through the proxy. It only raises members' limits, which never opens a gap.
 #[test]
 fn align_can_apply_its_changes_through_the_config_gate() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let Pair { main, dlt } = Pair::new(kafka);
     kafka.alter_topic_config(&dlt, &[(MAX, Some("300000"))]);
     let yaml = families(&main, "enforce");

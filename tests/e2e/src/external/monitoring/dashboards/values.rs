@@ -1,7 +1,7 @@
 //! Tests the panels' values for traffic of known sizes.
 
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, Kafka, Part, Record, Sizegate, batch, eventually,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, eventually,
 };
 
 use super::{DASHBOARDS, Prometheus, Query, queries};
@@ -18,7 +18,7 @@ impl Prometheus {
 
 #[test]
 fn panels_show_the_true_values_when_nothing_is_wrong_and_after_one_refusal() {
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("panels", 1, &[]);
     let sizegate = Sizegate::start(kafka, "limits: {batch_bytes: 300000}\nnear_limit: 0.95");
     let prometheus = Prometheus::start(&sizegate);

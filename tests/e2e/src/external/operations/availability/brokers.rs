@@ -9,7 +9,8 @@ use sizegate_test_support::fixtures::secured::secured_kafka;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Sizegate, admin, command, eventually,
+    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Sizegate, admin, command,
+    eventually,
 };
 
 use crate::availability::brokers::{becomes_unready, hanging_after_api_versions};
@@ -25,7 +26,7 @@ fn finding(yaml: &str, rule: &str) -> Option<serde_json::Value> {
 
 #[test]
 fn a_client_gets_metadata_however_the_first_bootstrap_servers_fail() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let silent = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let closing = broker(|_, _| Some(vec![Step::Close]));
     let http = broker(|_, _| {
@@ -112,7 +113,7 @@ fn without_credentials_readiness_uses_the_clients_broker_list_until_it_expires()
 
 #[test]
 fn check_finds_brokers_without_a_port_and_its_fix_gives_them_one() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let yaml = |node_ids: &str| {
         format!(
             "cluster: {{bootstrap_servers: ['{}']}}\nlistener: {{node_ports: {{first: 19093, node_ids: {node_ids}}}}}",
@@ -145,7 +146,7 @@ fn check_finds_bootstrap_servers_of_different_clusters() {
 #[test]
 fn failing_over_to_another_cluster_is_logged_and_the_old_topics_are_dropped() {
     let first = Broker::healthy(&[("only-in-first", 1, 1000)]);
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let servers = format!("{},{}", first.bootstrap(), kafka.bootstrap());
     let sizegate = Sizegate::builder(&servers)
         .cluster("admin: {refresh_interval: 1h}")

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, batch, batch_of_bytes,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, batch_of_bytes,
 };
 
 /// Sends an oversized record with acks=0. Then keeps writing small records and never reads from the
@@ -28,7 +28,7 @@ fn written_after_refusal(address: &str, oversized: &Part) -> usize {
 
 #[test]
 fn a_producer_without_acks_loses_no_more_records_than_with_the_broker_alone() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("unacked", 1, &[("max.message.bytes", "1000")]);
     let oversized = Part::new(&topic, batch_of_bytes(2000).build());
     let direct = written_after_refusal(&kafka.bootstrap(), &oversized);

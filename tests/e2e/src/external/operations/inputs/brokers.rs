@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use sizegate_test_support::command::CommandOutput;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Sizegate, batch_of_bytes,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Sizegate, batch_of_bytes,
     eventually,
 };
 
@@ -30,7 +30,7 @@ pub fn broker() -> &'static Kafka {
         )
         .property("ssl.allow.dn.changes", "true")
         .property("ssl.allow.san.changes", "true");
-        Kafka::start(KAFKA_VERSIONS[1], options)
+        Kafka::start(LATEST_KAFKA, options)
     })
 }
 

@@ -1,6 +1,6 @@
 //! Tests YAML, sizes, addresses and patterns in the forms that people write.
 
-use sizegate_test_support::{Kafka, unique};
+use sizegate_test_support::{Kafka, LATEST_KAFKA, unique};
 
 use crate::inputs::configs::{advice, sample};
 use crate::inputs::{Folder, MINIMAL, assert_has};
@@ -39,7 +39,7 @@ fn a_regular_expression_written_as_a_glob_is_reported_and_both_fixes_work() {
         [""; 0]
     );
 
-    let kafka = Kafka::shared("4.3.0");
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let orders = unique("orders");
     for name in [orders.clone(), format!("{orders}-eu")] {
         kafka.create_topic(&name, 1, 1, &[]);

@@ -21,7 +21,7 @@ use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::client::{frame, produce_request};
 use sizegate_test_support::scripted_s3::{Fault, S3};
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, KafkaOptions, Part, Random, Record, Sizegate,
+    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Random, Record, Sizegate,
     Topic, batch, env_number,
 };
 
@@ -222,7 +222,7 @@ fn stress(limit_mib: usize, store: Option<S3>) {
         is_optimized: true,
         ..KafkaOptions::default().apart([1])
     };
-    let kafka = Kafka::start(KAFKA_VERSIONS[1], options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     let brief = [("retention.ms", "3600000")];
     // Use LogAppendTime, because the batches have old timestamps. Retention could otherwise delete
     // them before they are consumed.

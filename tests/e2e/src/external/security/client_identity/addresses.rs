@@ -2,7 +2,7 @@
 
 use sizegate_test_support::scripted::Broker;
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, KAFKA_VERSIONS, Kafka, Part, Record, Sizegate, admin, batch,
+    Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Record, Sizegate, admin, batch,
     eventually, ports,
 };
 
@@ -27,7 +27,7 @@ fn own_address(connection: &Connection) -> String {
 
 #[test]
 fn both_versions_from_haproxy_give_the_clients_address_on_every_port() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[0]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let small = kafka.topic("small", 1, &[]);
     let large = kafka.topic("large", 1, &[]);
     let rule = format!(

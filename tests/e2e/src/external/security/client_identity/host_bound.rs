@@ -12,7 +12,7 @@ use sizegate_test_support::client::text;
 use sizegate_test_support::process::new_dir;
 use sizegate_test_support::scripted::{Broker, Step};
 use sizegate_test_support::{
-    Connection, KAFKA_VERSIONS, Kafka, KafkaOptions, Sizegate, eventually, oauth,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Sizegate, eventually, oauth,
 };
 
 /// Connects with this client id and sends a SaslHandshake request. Returns the connection and the
@@ -54,7 +54,7 @@ fn a_failed_kerberos_login_is_explained_once_for_each_client() {
     .property("sasl.enabled.mechanisms", "GSSAPI")
     .property("sasl.kerberos.service.name", "kafka")
     .property("listener.name.sasl.gssapi.sasl.jaas.config", &jaas);
-    let kafka = Kafka::start(KAFKA_VERSIONS[1], options);
+    let kafka = Kafka::start(LATEST_KAFKA, options);
     let sizegate = Sizegate::builder(&kafka.sasl_bootstrap()).start();
 
     for _ in 0..3 {

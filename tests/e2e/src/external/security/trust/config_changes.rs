@@ -7,7 +7,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use sizegate_test_support::client::text;
-use sizegate_test_support::{Connection, KAFKA_VERSIONS, Kafka, LATEST_KAFKA, Program, Sizegate};
+use sizegate_test_support::{Connection, Kafka, LATEST_KAFKA, Program, Sizegate};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -81,7 +81,7 @@ pub fn streams_heartbeat(changelog: &str, max_message_bytes: &str) -> Vec<u8> {
 
 #[test]
 fn a_rule_that_observes_does_not_hide_one_that_rejects() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let rules = "rules:
   - {name: watch, topics: [a], action: observe, topic_config: {brokers: true, max_message_bytes: {max: 1MiB}}}
   - {name: stop, topics: [b], topic_config: {brokers: true, max_message_bytes: {max: 8MiB}}}";
@@ -103,7 +103,7 @@ fn a_rule_that_observes_does_not_hide_one_that_rejects() {
 
 #[test]
 fn values_are_validated_as_the_broker_parses_them() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let topic = kafka.topic("parsed", 1, &[]);
     let rule = "rules: [{name: r, topics: ['parsed-*'], topic_config: {max_message_bytes: {min: 64KiB}, \
                 segment_bytes: {min: 16MiB}, compression_type: [producer, zstd]}}]";
@@ -137,7 +137,7 @@ fn values_are_validated_as_the_broker_parses_them() {
 
 #[test]
 fn simultaneous_changes_to_one_family_are_serialized() {
-    let kafka = Kafka::shared(KAFKA_VERSIONS[1]);
+    let kafka = Kafka::shared(LATEST_KAFKA);
     let families = "families: {members: [{main: '/^turns-[0-9a-f]+$/', dead_letter: ['{main}-dlt'], alignment: enforce}]}";
     let sizegate = Sizegate::start(kafka, families);
     for _ in 0..3 {
