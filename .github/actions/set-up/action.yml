@@ -8,9 +8,6 @@ runs:
       with: {distribution: temurin, java-version: 25}
     - uses: stCarolas/setup-maven@v5
       with: {maven-version: 3.10.3}
-    - uses: actions/setup-python@v6
-      with:
-        python-version-file: .python-version
     - uses: actions/setup-go@v6
       with:
         go-version-file: tests/clients/go/go.mod
@@ -22,3 +19,9 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
+    # actions/setup-python has no build for the Debian container of the ci and stress workflows.
+    - name: Install Python
+      shell: bash
+      run: |
+        micromamba create --yes --quiet --prefix "$RUNNER_TEMP/python" --channel conda-forge "python=$(cat .python-version)"
+        echo "$RUNNER_TEMP/python/bin" >>"$GITHUB_PATH"
