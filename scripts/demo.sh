@@ -36,7 +36,7 @@ prepare() {
   start_download fetch
   if [ -z "${SIZEGATE_BIN:-}" ]; then
     say "Building sizegate (up to 15 minutes on the first run)"
-    build_dev_binary --config scripts/test-fast.toml
+    build_dev_binary "${fast_build[@]}"
   fi
   finish_download
 }

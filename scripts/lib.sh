@@ -99,6 +99,10 @@ need_test_toolchains() {
 
 # The Cargo arguments with which every script builds the tests, so that they share one build that has all of them.
 whole_workspace=(--locked --workspace --features external-tests)
+# The Cargo arguments of the unoptimised build. A caller that needs the optimised build as well sets OPTIMISE_DEPENDENCIES, so
+# that both builds share their dependencies.
+fast_build=(--config scripts/test-fast.toml)
+[ -n "${OPTIMISE_DEPENDENCIES:-}" ] || fast_build+=(--config scripts/test-fast-dependencies.toml)
 # Each script builds sizegate before its tests start.
 export BINARY_IS_BUILT=1
 

@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.."
 . scripts/lib.sh
 . scripts/tools.sh
 
-s3s_fs=0.14.1
+s3s_fs=0.17.0
 
 case ${1:-} in
   moto) python_venv stores/moto tests/stores/moto/requirements.txt ;;

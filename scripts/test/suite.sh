@@ -31,13 +31,12 @@ need_rust
 need_test_toolchains "$suite"
 
 # All suites share one build of the test binaries.
-settings=(--config scripts/test-fast.toml)
 if [ "$suite" = fast ]; then
-  binaries=$(build_tests "${settings[@]}")
+  binaries=$(build_tests "${fast_build[@]}")
 else
   start_download scripts/install/setup-tests.sh "$suite"
   trap 'kill $download 2>/dev/null || true' EXIT
-  binaries=$(build_tests "${settings[@]}")
+  binaries=$(build_tests "${fast_build[@]}")
   # The long suites replace the sizegate binary with an optimised one, which pays off only there.
   # shellcheck disable=SC2119 # The arguments select tests, not the build.
   [ "$suite" = core ] || build_dev_binary
@@ -84,7 +83,7 @@ run_exclusive() { listed yes $exclusive_list <<<"$1" | run_tests "$results/exclu
 
 # run_doc_tests [FILTER...]
 run_doc_tests() {
-  cargo test "${whole_workspace[@]}" --no-fail-fast --doc "${settings[@]}" -- "$@" >"$results/doc.log" 2>&1 </dev/null && return 0
+  cargo test "${whole_workspace[@]}" --no-fail-fast --doc "${fast_build[@]}" -- "$@" >"$results/doc.log" 2>&1 </dev/null && return 0
   echo "$results/doc.log" >>"$results/failed"
   return 1
 }
