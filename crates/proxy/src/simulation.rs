@@ -19,7 +19,6 @@
 //! order of a hash map.
 
 mod broker;
-mod captured_log;
 mod checks;
 mod client;
 mod distance;

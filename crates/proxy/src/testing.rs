@@ -1,9 +1,12 @@
 //! Helpers for this crate's unit tests.
 
+mod captured_log;
+
 use std::sync::Arc;
 
 use sizegate_config::Config;
 
+pub(crate) use self::captured_log::CapturedLog;
 use crate::cpu::Cpu;
 use crate::memory::budget::Budget;
 use crate::shared::Shared;
@@ -23,10 +26,17 @@ pub(crate) fn shared(yaml: &str) -> Arc<Shared> {
 
 /// Loads the configuration for [`shared`], or returns its mistakes.
 pub(crate) fn config(yaml: &str) -> Result<Config, String> {
+    config_for("127.0.0.1:1", yaml)
+}
+
+/// Like [`config`], for the cluster at this address.
+pub(crate) fn config_for(bootstrap: &str, yaml: &str) -> Result<Config, String> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sizegate.yaml");
-    let addresses = "cluster: {bootstrap_servers: [\"127.0.0.1:1\"]}\nlistener: {bind: \"127.0.0.1:9\", \
-                         advertised_host: h, node_ports: {first: 9093, node_ids: 1-2}}\n";
+    let addresses = format!(
+        "cluster: {{bootstrap_servers: [\"{bootstrap}\"]}}\nlistener: {{bind: \"127.0.0.1:9\", \
+         advertised_host: h, node_ports: {{first: 9093, node_ids: 1-2}}}}\n"
+    );
     std::fs::write(&file, format!("{addresses}{yaml}\n")).unwrap();
     sizegate_config::load(
         Some(&file),

@@ -151,3 +151,76 @@ fn margin_seconds(topic: &TopicFacts, rules: &ClaimRules) -> Option<f64> {
     let seconds = need.margin_seconds();
     Some(seconds.map_or(f64::NEG_INFINITY, |seconds| seconds as f64))
 }
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::ApiKey;
+    use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+    use sizegate_test_support::HANG_TIMEOUT;
+    use sizegate_test_support::client::text;
+    use sizegate_test_support::fixtures::tickets::SECRET;
+    use sizegate_test_support::scripted::{Broker, Cluster, Request, Step};
+
+    use super::*;
+    use crate::testing::{CapturedLog, config_for};
+
+    /// Reports that every topic keeps its records for 30 days.
+    fn with_long_retention(request: &Request, cluster: &Cluster) -> Option<Vec<Step>> {
+        if request.api_key != ApiKey::DescribeConfigs as i16 {
+            return None;
+        }
+        let configs = [
+            ("retention.ms", "2592000000"),
+            ("segment.ms", "604800000"),
+            ("cleanup.policy", "delete"),
+        ];
+        let configs = configs.map(|(name, value)| {
+            DescribeConfigsResourceResult::default()
+                .with_name(text(name))
+                .with_value(Some(text(value)))
+        });
+        let mut response = cluster.describe_configs(&request.decode());
+        for result in &mut response.results {
+            result.configs.extend(configs.clone());
+        }
+        Some(vec![Step::Send(request.response(&response))])
+    }
+
+    #[tokio::test]
+    async fn a_member_is_recognised_although_a_failed_login_has_left_the_topics_ungrouped() {
+        let log = CapturedLog::start();
+        let topics = ["scans", "scans-dlq"].map(|name| (name, 1, 1_048_588));
+        let broker = Broker::start_with_control_script(&topics, |_, _| None, with_long_retention);
+        let store = tempfile::tempdir().unwrap();
+        let yaml = format!(
+            "claim_check: {{store: 'file://{}', keys: [{{id: k, secret: '{SECRET}'}}]}}\n\
+             rules: [{{name: scans, topics: ['scans*'], action: offload}}]",
+            store.path().display()
+        );
+        let shared = crate::build(&config_for(&broker.bootstrap(), &yaml).unwrap()).unwrap();
+        // A failed login ends the wait for the families. The test then reads the topics, but does
+        // not start the task that would group them a moment later.
+        shared.grouped.set(()).unwrap();
+        let check = async {
+            while update(&shared, &mut BTreeSet::new()).await.is_none() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = shared.cluster.run(CancellationToken::new()) => panic!("the control plane ended"),
+            checked = tokio::time::timeout(HANG_TIMEOUT, check) => checked.unwrap(),
+        }
+
+        assert!(shared.policy.load().families().all().is_empty());
+        let warnings = log.lines_with("keeps records longer");
+        let [of_main, of_member] = &warnings[..] else {
+            panic!("{warnings:?}");
+        };
+        assert!(
+            of_main.contains("which stops offloading by age"),
+            "{of_main}"
+        );
+        assert!(of_member.contains("as a family member"), "{of_member}");
+    }
+}

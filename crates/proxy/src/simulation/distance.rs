@@ -4,9 +4,9 @@
 use sizegate_config::HostPort;
 use sizegate_net::{Brokers, ReceiveWindow};
 
-use super::captured_log::CapturedLog;
 use super::network::{Host, Network, Path};
 use super::time::Clock;
+use crate::testing::CapturedLog;
 use crate::testing::shared;
 
 /// Offers a response of `response_bytes` to three rounds of `connections` new connections. Returns

@@ -9,10 +9,10 @@ use sizegate_config::HostPort;
 use sizegate_net::simulation::Listener as _;
 use sizegate_net::{Brokers, ReceiveWindow, Stream, WideSlots};
 
-use super::captured_log::CapturedLog;
 use super::network::{Block, Host, Listener, Network, Path};
 use super::time::Clock;
 use crate::shared::Shared;
+use crate::testing::CapturedLog;
 use crate::testing::shared;
 
 /// The size of a default consumer's response for four partitions.

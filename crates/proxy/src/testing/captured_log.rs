@@ -5,7 +5,7 @@ use tracing::Dispatch;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 
 /// The log of the current thread, until this is dropped.
-pub(super) struct CapturedLog {
+pub(crate) struct CapturedLog {
     file: NamedTempFile,
     _guard: DefaultGuard,
     /// While there is only one subscriber, `tracing` disables a statement for all threads if a
@@ -14,7 +14,7 @@ pub(super) struct CapturedLog {
 }
 
 impl CapturedLog {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let second_subscriber = Dispatch::new(NoSubscriber::new());
         let file = NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());
@@ -26,7 +26,7 @@ impl CapturedLog {
     }
 
     /// Returns the lines that contain these words.
-    pub(super) fn lines_with(&self, words: &str) -> Vec<String> {
+    pub(crate) fn lines_with(&self, words: &str) -> Vec<String> {
         let text = std::fs::read_to_string(self.file.path()).unwrap();
         let lines = text.lines().filter(|line| line.contains(words));
         lines.map(str::to_owned).collect()
