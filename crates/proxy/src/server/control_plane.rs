@@ -67,6 +67,8 @@ pub(super) fn start(shared: &Arc<Shared>, threads: &Threads, monitors: bool) -> 
                 claim_margins::follow(Arc::clone(&state), shutdown.clone()),
             );
         } else {
+            // Nothing detects families, so no request must wait for them.
+            let _ = state.grouped.set(());
             state.cluster.run(shutdown).await;
         }
     })
