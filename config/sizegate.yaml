@@ -302,9 +302,10 @@ limits:
 # accepts them. [live]
 families:
   # Detects families by common names such as `orders-retry`, `orders-dlt` and `orders.DLT`. Under the top-level
-  # `limits` and under rules that reject or observe, such a topic gets its main topic's limits plus the headroom.
-  # Without a reference store, a detected member that outlives the claim check's objects stores its values itself, if
-  # the broker accepts them. Only a declared family lowers its main topic's limits; a detected one causes a warning.
+  # `limits` and under rules that reject or observe, such a topic gets the file's largest limit, and at least 1MiB,
+  # plus the headroom. Without a reference store, a detected member that outlives the claim check's objects stores its
+  # values itself, if the broker accepts them. Only a declared family lowers its main topic's limits; a detected one
+  # causes a warning.
   detect: true
   # The extra room that retry and dead-letter topics need, mostly for stack traces in headers.
   headroom: 64KiB

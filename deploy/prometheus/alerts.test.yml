@@ -333,6 +333,32 @@ tests:
         alertname: SizegateManyRefusals
         exp_alerts: []
 
+  - name: the first refused dead letter of a new topic pages, and a declared member's stored one opens no ticket
+    interval: 1m
+    input_series:
+      - series: 'sizegate_dead_letters_refused_total{instance="a:9644", topic="dlq", refused_by="sizegate"}'
+        values: "_x4 1x25"
+      - series: 'sizegate_produce_batches_total{instance="a:9644", topic="orders-dlt", verdict="exempt"}'
+        values: "0+1x30"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: SizegateDeadLettersRefused
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: SizegateDeadLettersRefused
+        exp_alerts:
+          - exp_labels: {severity: page, topic: dlq, refused_by: sizegate}
+            exp_annotations:
+              summary: "Dead letters for dlq are too large (refused by: sizegate)"
+              description: "About 1 batches of retries or dead letters were refused in the last 10 minutes. Connect drops such a record, Spring repeats it, and other frameworks stop. For the limit and the remedy, see /api/v1/refusals?peers=1&topic=dlq"
+              runbook: "docs/troubleshooting.md#producers"
+      - eval_time: 20m
+        alertname: SizegateDeadLettersRefused
+        exp_alerts: []
+      - eval_time: 25m
+        alertname: SizegateWouldRefuse
+        exp_alerts: []
+
   - name: observed violations and sizes near a limit
     interval: 1m
     input_series:
@@ -352,7 +378,7 @@ tests:
           - exp_labels: {severity: ticket, topic: orders}
             exp_annotations:
               summary: "Batches for orders were over a limit, and were forwarded"
-              description: "About 60 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
+              description: "About 60 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 10m
         alertname: SizegateNearLimit
@@ -551,7 +577,7 @@ tests:
           - exp_labels: {severity: ticket, topic: invoices}
             exp_annotations:
               summary: "Batches for invoices were over a limit, and were forwarded"
-              description: "About 1 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
+              description: "About 1 oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
               runbook: "docs/troubleshooting.md#producers"
       - eval_time: 70m
         alertname: SizegateWouldRefuse

@@ -84,3 +84,16 @@ fn format_value(value: &ComparedValue) -> String {
     };
     format!("{}: {} = {number} ({})", value.of, value.key, value.source)
 }
+
+/// Names the retry and dead-letter topics that belong to no family, if there are any.
+pub(crate) fn describe_without_family(topics: &[String]) -> String {
+    if topics.is_empty() {
+        return String::new();
+    }
+    let text = format!(
+        "the broker's limit may be too small for these retry or dead-letter topics, whose main topics families.members \
+         does not name: {}",
+        topics.join(" ")
+    );
+    paragraph("not compared: ", &text)
+}

@@ -29,6 +29,7 @@ mod memory;
 mod numbers;
 mod offloaded;
 mod outage;
+mod preferred;
 mod question;
 mod record;
 mod remedy;

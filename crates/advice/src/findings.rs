@@ -203,16 +203,16 @@ impl<'a> Comparison<'a> {
         policy.batch_limit(policy.tightest(self.learned(name), of_member))
     }
 
-    /// Returns a topic's batch limit before it is lowered for the members of its family.
+    /// Returns a main topic's batch limit before it is lowered for the members of its family.
     pub(crate) fn own_batch_limit(&self, name: &str) -> Option<Limit> {
         self.policy
-            .base_policy(name)
+            .main_policy(name)
             .batch_limit(self.learned(name))
     }
 
     /// Like `own_batch_limit`, but includes the broker's limit even with `batch_bytes: none`.
     pub(crate) fn accepted_batch_limit(&self, name: &str) -> Option<Limit> {
-        let mut own = self.policy.base_policy(name);
+        let mut own = self.policy.main_policy(name);
         own.inherits = true;
         own.batch_limit(self.learned(name))
     }
@@ -221,6 +221,21 @@ impl<'a> Comparison<'a> {
     /// one, because a refused dead letter blocks its consumer.
     fn is_member(&self, name: &str) -> bool {
         self.policy.families().of_member(name).next().is_some()
+    }
+
+    /// Lists the retry and dead-letter topics that belong to no family, so that no main topic's
+    /// limit is compared with theirs.
+    pub fn topics_without_family(&self) -> Vec<String> {
+        let is_queue = |topic: &&TopicFacts| {
+            let settings = topic.settings.last_read();
+            settings.is_some_and(|it| it.is_share_group_queue == Some(true))
+                || self.policy.receives_dead_letters(&topic.name)
+        };
+        let queues = self.facts.topics.iter().filter(is_queue);
+        let mut names = Vec::from_iter(queues.map(|topic| topic.name.to_string()));
+        names.retain(|name| !self.policy.families().contains(name));
+        names.sort();
+        names
     }
 
     /// Returns the batch limit that a topic needs as a family member; `None` if it is not a retry

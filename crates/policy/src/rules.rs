@@ -16,7 +16,7 @@ pub(crate) mod scratch;
 mod template;
 mod topic;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use claims::{ClaimRules, OffloadPolicy, TicketRule};
@@ -40,6 +40,8 @@ pub struct Policy {
     decode: Decode,
     defaults: Limits,
     rules: Vec<Rule>,
+    /// The largest number that `defaults` or a rule sets at each size gate.
+    largest_limits: BTreeMap<Gate, u64>,
     topics: TopicMatcher,
     clients: ClientMatchers,
     near_limit: f64,
@@ -65,6 +67,7 @@ impl Policy {
             decode: config.decode,
             defaults: config.limits.clone(),
             rules: config.rules.clone(),
+            largest_limits: largest_limits(config),
             topics: TopicMatcher::compile(&config.rules)?,
             clients: ClientMatchers::compile(&config.rules)?,
             near_limit: config.near_limit,
@@ -200,6 +203,19 @@ impl Policy {
             .min()
     }
 
+    /// Returns the rule whose `codecs` applies to a topic. A member neither inherits nor shares that
+    /// setting, because dead letters come from a different producer.
+    pub fn codec_rule(&self, topic: &str, client: &ClientRules) -> Option<&Rule> {
+        let position = self.first_rule(topic, client)?;
+        let rule = self.rules.get(position)?;
+        (rule.codecs.is_some() && !self.only_shares_rule(topic, client, position)).then_some(rule)
+    }
+
+    /// Returns the largest number that `limits` or any rule sets at a size gate, or 0.
+    pub(crate) fn largest_limit_bytes(&self, gate: Gate) -> u64 {
+        self.largest_limits.get(&gate).copied().unwrap_or(0)
+    }
+
     /// Returns whether the rule at this position matches a topic, even if an earlier one does too.
     pub(crate) fn rule_matches(&self, rule: usize, topic: &str) -> bool {
         self.topics.matching(topic).contains(&rule)
@@ -265,10 +281,9 @@ impl Policy {
         if policy.action == Action::Divert && policy.side_topic.is_none() {
             policy.action = Action::Reject;
         }
-        // Family members do not inherit `codecs`, because dead letters come from a different
-        // producer.
+        let codec_rule = self.codec_rule(topic, client);
+        policy.codecs = codec_rule.and_then(CodecRule::of).map(Arc::new);
         let rule = self.rule_for_client(topic, client);
-        policy.codecs = rule.and_then(CodecRule::of).map(Arc::new);
         let members = policy.members.iter().filter_map(|member| {
             let max_bytes = max_batch_bytes(self.rule_for(&member.topic)?)?;
             Some(max_bytes.saturating_sub(member.headroom_bytes))
@@ -302,7 +317,7 @@ impl Policy {
                 _ => Some(LIMITS.into()),
             },
             headroom_bytes: 0,
-            is_shared_with_main: false,
+            is_room: false,
             member_limit: None,
         };
         let sets =
@@ -353,6 +368,26 @@ impl Policy {
             inherited: None,
         }
     }
+}
+
+/// Returns the largest number that a configuration sets at each size gate, for any client and with
+/// any action.
+fn largest_limits(config: &Config) -> BTreeMap<Gate, u64> {
+    let mut largest = BTreeMap::new();
+    let of_rules = config.rules.iter().map(|rule| &rule.limits);
+    for limits in of_rules.chain([&config.limits]) {
+        let batch = match limits.batch_bytes {
+            Some(BatchLimit::Bytes(bytes)) => Some((Gate::Batch, bytes)),
+            Some(BatchLimit::Inherit | BatchLimit::None) | None => None,
+        };
+        let inside = limits.inside().filter(|(gate, _)| *gate != Gate::Ratio);
+        let inside = inside.filter_map(|(gate, set)| Some((gate, set.number()?)));
+        for (gate, bytes) in inside.chain(batch) {
+            let known: &mut u64 = largest.entry(gate).or_default();
+            *known = bytes.max(*known);
+        }
+    }
+    largest
 }
 
 /// Returns the largest batch limit that a rule's `topic_config` allows its topics.

@@ -33,6 +33,9 @@ pub struct TopicSettings {
     pub compression_type: Option<Setting<CompressionType>>,
     /// The configs that decide how long a record stays.
     pub retention: Retention,
+    /// `errors.deadletterqueue.group.enable`, which lets the broker write the dead letters of share
+    /// groups to this topic.
+    pub is_share_group_queue: Option<bool>,
 }
 
 impl TopicSettings {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use sizegate_policy::{Client, ClientRules, Framework, Library, Policy};
 use sizegate_protocol::batch::BatchHeader;
 use sizegate_protocol::count::Count as _;
+use sizegate_protocol::error_code::{MESSAGE_TOO_LARGE, is_retriable};
 use sizegate_protocol::text::printable;
+use sizegate_protocol::wire::api::OWN_CLIENT_ID;
 use sizegate_protocol::wire::api_versions::ClientSoftware;
 use sizegate_protocol::wire::produce_response::PartitionResult;
 use sizegate_telemetry::Peer;
@@ -72,6 +74,19 @@ impl ClientInfo {
     /// Returns whether the client sends this batch again in parts after `MESSAGE_TOO_LARGE (10)`.
     pub(crate) fn splits(&self, batch: &BatchHeader) -> bool {
         batch.records_count > 1 && self.splits_refused_batches(false)
+    }
+
+    /// Returns whether the client sends a batch of this many records again after an error, whole or
+    /// in parts.
+    pub(crate) fn resends(&self, error_code: i16, records: i32) -> bool {
+        let may_split = error_code == MESSAGE_TOO_LARGE && records > 1;
+        is_retriable(error_code) || may_split && self.splits_refused_batches(false)
+    }
+
+    /// Returns whether the records that the client sends to this topic are retries or dead letters.
+    /// Those of `probe` and sizegate's other commands are not.
+    pub(crate) fn sends_dead_letters(&self, policy: &Policy, topic: &str) -> bool {
+        self.client_id_text() != OWN_CLIENT_ID && policy.receives_dead_letters(topic)
     }
 
     /// Returns the framework that configures the producer, if the client id shows it.

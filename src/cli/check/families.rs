@@ -42,16 +42,6 @@ pub(super) fn advice(config: &Config) -> Vec<String> {
         .collect()
 }
 
-/// Returns the members that do not enforce the size limits which they inherit.
-pub(super) fn exempt_topics(policy: &Policy) -> Vec<String> {
-    let members = policy.families().all().iter().flat_map(Family::enforced);
-    let members: BTreeSet<&str> = members.map(|member| &*member.topic).collect();
-    let exempt = members
-        .into_iter()
-        .filter(|topic| policy.for_topic(topic).inherited.is_some());
-    exempt.map(str::to_owned).collect()
-}
-
 /// Returns advice on a family that exempts too many topics, and on rules that end the exemption.
 pub(super) fn exemption_advice(config: &Config, policy: &Policy) -> Vec<String> {
     let is_for_every_topic = |family: &&FamilyConfig| {
@@ -79,7 +69,7 @@ pub(super) fn exemption_advice(config: &Config, policy: &Policy) -> Vec<String> 
                 && policy
                     .member_policy(&member.topic)
                     .inside_limit(Gate::Record)
-                    .is_some_and(|limit| !limit.is_shared_with_main)
+                    .is_some_and(|limit| !limit.is_room)
             {
                 let declare = if family.enforces(member) {
                     ""
@@ -153,7 +143,7 @@ fn setter(rule: Option<&str>) -> String {
 
 /// Describes the limits that a main topic takes from its members.
 fn lowered(policy: &Policy, main: &str) -> Vec<String> {
-    let own = policy.base_policy(main);
+    let own = policy.main_policy(main);
     let bounds =
         limits(&own).filter(|limit| !matches!(limit.gate, Gate::Key | Gate::Headers | Gate::Ratio));
     let record_bytes = bounds.map(|limit| limit.value).min();
@@ -180,7 +170,7 @@ fn lowered(policy: &Policy, main: &str) -> Vec<String> {
             size_text(limit.value.saturating_add(limit.headroom_bytes)),
         ))
     };
-    limits(&policy.for_topic(main))
+    limits(&policy.without_room(main))
         .filter_map(describe)
         .collect()
 }

@@ -66,8 +66,7 @@ pub(super) fn advice_text(advice: &[String]) -> String {
     paragraphs.map(|text| format!("\n{text}")).collect()
 }
 
-/// Describes the headroom that detected retry and dead-letter topics get, if it applies to any
-/// limit.
+/// Describes the room for dead letters, if it applies to any limit.
 fn room_text(config: &Config) -> Option<String> {
     let rules = config.rules.iter();
     let rules = rules.filter(|rule| !matches!(rule.action, Action::Divert | Action::Offload));
@@ -81,8 +80,8 @@ fn room_text(config: &Config) -> Option<String> {
         return None;
     }
     let text = format!(
-        "A topic with a name like orders-dlq or orders-retry-0 that shares a rejecting limit gets its main topic's limit plus \
-         {} (families.headroom).",
+        "A topic with a name like dlq or orders-retry-0 that shares a rejecting limit gets the configuration's largest \
+         limit, and at least 1MiB, plus {} (families.headroom).",
         size_text(config.families.headroom_bytes)
     );
     Some(paragraph("", &text))

@@ -53,12 +53,12 @@ impl NeededLimit {
                 (format!("the family of {name}"), "writer_max_request_size")
             }
             Some(MemberLimit::Rule(rule)) => (section(rule), key),
-            None if limit.is_shared_with_main => ("a rule for that topic alone".to_owned(), key),
+            None if limit.is_room => ("a rule for that topic alone".to_owned(), key),
             None => (section(name), key),
         };
         let value = if limit.source == LimitSource::Family {
             size.saturating_add(limit.headroom_bytes)
-        } else if limit.is_shared_with_main {
+        } else if limit.is_room {
             size
         } else {
             size.saturating_sub(limit.headroom_bytes)

@@ -270,7 +270,7 @@ mod tests {
             source: LimitSource::Rule,
             name: None,
             headroom_bytes: 0,
-            is_shared_with_main: false,
+            is_room: false,
             member_limit: None,
         }
     }

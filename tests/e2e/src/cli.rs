@@ -32,8 +32,9 @@ library-events  topics   library.events library.events.*
                 action   reject
                 limits   batch_bytes=inherit
 
-A topic with a name like orders-dlq or orders-retry-0 that shares a rejecting
-limit gets its main topic's limit plus 64KiB (families.headroom).
+A topic with a name like dlq or orders-retry-0 that shares a rejecting limit
+gets the configuration's largest limit, and at least 1MiB, plus 64KiB
+(families.headroom).
 
 FAMILY          RETRY                  DEAD LETTER         ALIGNMENT  HEADROOM
 library.events  library.events-retry*  library.events-dlt  enforce    64KiB

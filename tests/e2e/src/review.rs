@@ -127,22 +127,22 @@ fn a_stricter_overlap_of_patterns_is_shown_by_a_name_that_neither_file_lists() {
             docs.clone(),
             format!("{invoices}, {docs}"),
             "docs.invoice",
-            128,
+            [900, 128],
         ),
         (
             format!("{listed}, {docs}"),
             format!("{listed}, {invoices}, {docs}"),
             "docs..invoice",
-            128,
+            [900, 128],
         ),
         (
-            format!("{dead}, {shop}"),
             format!("{shop}, {dead}"),
+            format!("{dead}, {shop}"),
             "shop.dlq",
-            // The topic now shares its rule with ordinary topics, and so gets the headroom.
-            100 + 64,
+            // The topic no longer shares its rule with ordinary topics, and so loses its room.
+            [1024 + 64, 900],
         ),
-        (internal, String::new(), "x-internal", 64),
+        (internal, String::new(), "x-internal", [900, 64]),
     ] {
         let [old, new] =
             [old, new].map(|rules| format!("limits: {{record_bytes: 64KiB}}\nrules: [{rules}]"));
@@ -155,7 +155,7 @@ fn a_stricter_overlap_of_patterns_is_shown_by_a_name_that_neither_file_lists() {
                 group["is_stricter"],
                 group["is_example"]
             ]),
-            json!([[example], {"old": 921_600, "new": kib * 1024}, true, true]),
+            json!([[example], {"old": kib[0] * 1024, "new": kib[1] * 1024}, true, true]),
             "{found}"
         );
         assert!(
@@ -170,9 +170,15 @@ fn a_stricter_overlap_of_patterns_is_shown_by_a_name_that_neither_file_lists() {
 fn less_room_for_dead_letters_is_stricter_for_a_name_like_a_members() {
     let limits = "limits: {record_bytes: 10000}\nfamilies: ";
     let old = format!("{limits}{{headroom: 2000}}");
-    let with_rule = |action| {
+    let mib = 1_048_576;
+    let with_exception = |bytes: u64| {
+        format!("{old}\nrules: [{{name: r, topics: [scans], limits: {{record_bytes: {bytes}}}}}]")
+    };
+    // Only the topics of the versioned rule have a limit that they share.
+    let versioned = |headroom: u64| {
         format!(
-            "{old}\nrules: [{{name: r, topics: ['shop.*'], action: {action}, limits: {{record_bytes: 50000}}}}]"
+            "families: {{headroom: {headroom}}}\n\
+             rules: [{{name: r, topics: ['shop.*.v1'], limits: {{record_bytes: 10000}}}}]"
         )
     };
     for (old, new, example, change) in [
@@ -180,21 +186,26 @@ fn less_room_for_dead_letters_is_stricter_for_a_name_like_a_members() {
             old.clone(),
             format!("{limits}{{headroom: 1000}}"),
             "x-dlt",
-            [12_000, 11_000],
+            [mib + 2_000, mib + 1_000],
         ),
         (
             old.clone(),
             format!("{limits}{{headroom: 2000, detect: false}}"),
             "x-dlt",
-            [12_000, 10_000],
+            [mib + 2_000, 10_000],
         ),
-        // The main topics accept more, but their limit no longer bounds the size of their dead
-        // letters.
+        // The main topic accepts more, but the largest limit is gone.
         (
-            with_rule("reject"),
-            with_rule("observe"),
-            "dlq.shop.",
-            [52_000, 12_000],
+            with_exception(3 * mib),
+            with_exception(3 * mib).replace("3145728", "none"),
+            "x-dlt",
+            [3 * mib + 2_000, mib + 2_000],
+        ),
+        (
+            versioned(2_000),
+            versioned(1_000),
+            "shop.dlq.v1",
+            [mib + 2_000, mib + 1_000],
         ),
     ] {
         let found = against(&old, &new);
@@ -206,6 +217,27 @@ fn less_room_for_dead_letters_is_stricter_for_a_name_like_a_members() {
             "{found}"
         );
         assert_eq!(group["topics"], json!([example]), "{found}");
+    }
+}
+
+#[test]
+fn loosening_a_main_topic_is_not_stricter_for_its_dead_letters() {
+    let file = |rule: &str| {
+        format!("limits: {{record_bytes: 64KiB}}\nrules: [{{name: r, topics: [scans], {rule}}}]")
+    };
+    for rule in [
+        "limits: {record_bytes: 512KiB}, action: observe",
+        "limits: {record_bytes: none}",
+        "limits: {record_bytes: 3MiB}",
+    ] {
+        let found = against(&file("limits: {record_bytes: 512KiB}"), &file(rule));
+        let groups = found["groups"].as_array().unwrap();
+        assert!(
+            groups.iter().all(|it| it["is_stricter"] == false),
+            "{found}"
+        );
+        // A new largest limit changes the room for dead letters too.
+        assert_eq!(groups.len() > 1, rule.contains("3MiB"), "{found}");
     }
 }
 

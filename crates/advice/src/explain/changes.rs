@@ -87,6 +87,8 @@ pub(super) enum Target {
     Rule(String, RuleKey),
     /// A limit in whichever rule applies to this topic.
     RuleFor(String, RuleKey),
+    /// A limit in a rule for this topic alone, in place of its room for dead letters.
+    OwnRule(String, RuleKey),
     /// The limit of a side topic that must be created.
     NewTopic(String),
     Topic(String, TopicKey),
@@ -106,10 +108,6 @@ pub(super) enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RuleKey {
     Limit(Gate),
-    /// The removal of a limit that a dead-letter topic shares with its main topic, regardless of
-    /// the record's size. A limit of its own would get no headroom, and would refuse dead letters
-    /// once the main topic's limit is raised.
-    NoLimit(Gate),
     /// `offload.max_bytes`
     OffloadMaximum,
     /// A maximum in `topic_config`.
@@ -144,8 +142,8 @@ impl Cure {
         let target = match (limit.source, &limit.member_limit) {
             (LimitSource::Broker, _) if gate == Gate::Frame => Target::SOCKET,
             _ if gate == Gate::Frame => Target::Frame,
-            (LimitSource::Rule, _) if limit.is_shared_with_main => {
-                Target::RuleFor(topic.to_owned(), RuleKey::NoLimit(gate))
+            (LimitSource::Rule, _) if limit.is_room => {
+                Target::OwnRule(topic.to_owned(), RuleKey::Limit(gate))
             }
             (LimitSource::Rule, _) => in_rule(name, topic),
             (LimitSource::Family, Some(MemberLimit::Rule(rule))) => in_rule(rule, name),

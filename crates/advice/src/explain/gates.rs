@@ -269,7 +269,11 @@ fn rows(case: &Case<'_>, record: &EstimatedRecord, found: &[Violation]) -> Vec<R
 
 fn gate_row(case: &Case<'_>, record: &EstimatedRecord, limit: &Limit, size_bytes: u64) -> Row {
     let gate = limit.gate;
-    let source = GateLimit::of(limit).source_text();
+    let source = if limit.is_room {
+        "room for dead letters".to_owned()
+    } else {
+        GateLimit::of(limit).source_text()
+    };
     let mut row = Row::new(
         Party::Sizegate,
         &format!("gate {gate}"),
@@ -313,7 +317,7 @@ fn frame_row(case: &Case<'_>, record: &EstimatedRecord, value: u64, source: Limi
         source,
         name: None,
         headroom_bytes: 0,
-        is_shared_with_main: false,
+        is_room: false,
         member_limit: None,
     };
     let mut row = gate_row(case, record, &limit, record.request_bytes);

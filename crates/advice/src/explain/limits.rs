@@ -225,6 +225,7 @@ pub(super) fn setting_name(limit: &Limit) -> String {
             }
             None => format!("the limit of family member {name}, minus headroom"),
         },
+        _ if limit.is_room => format!("the room for dead letters: {}", limit.room_origin()),
         _ => {
             let setting = if name == LIMITS {
                 format!("{key} in limits")

@@ -4,7 +4,7 @@
 use sizegate_config::Redeem;
 use sizegate_config::families::{Family, Membership};
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Action, Gate, Limit, LimitSource};
+use sizegate_protocol::vocabulary::{Action, Gate, LimitSource};
 
 use super::case::Case;
 use super::changes::{Cure, Target};
@@ -109,34 +109,24 @@ pub(super) fn misfits(case: &Case<'_>, prediction: &Prediction) -> Misfits {
     found
 }
 
-/// Returns a note if the question is about a dead letter that exceeds its main topic's limit plus
-/// the headroom. Raising a limit for this one record would not help the next, larger one.
+/// Returns a note if the question is about a declared member's dead letter that exceeds its main
+/// topic's limit plus the headroom. Raising a limit for this one record would not help the next,
+/// larger one.
 pub(super) fn headroom_note(case: &Case<'_>, prediction: &Prediction) -> Option<String> {
-    let policy = case
-        .facts
-        .policy
-        .base_policy_for(&case.question.topic, &case.client);
-    let is_exceeded = |limit: &&Limit| {
-        let is_from_main = limit.is_shared_with_main || policy.is_exempt;
-        is_from_main
-            && limit.gate != Gate::Ratio
-            && limit.gate.grows()
-            && prediction.record.alone_at(limit.gate) > limit.value
-    };
     // If the member offloads, its limits do not cap the size of its dead letters.
     if case.policy.offload.is_some() {
         return None;
     }
-    let limit = policy.configured().find(is_exceeded)?;
-    let older = if policy.is_exempt {
-        ""
-    } else {
-        " If its record is older than the limit, declare the family in families.members instead."
-    };
+    let limit = case.policy.inherited.as_ref()?.configured().find(|limit| {
+        limit.source == LimitSource::Rule
+            && limit.gate != Gate::Ratio
+            && limit.gate.grows()
+            && prediction.record.alone_at(limit.gate) > limit.value
+    })?;
     Some(format!(
         "As a dead letter, this record exceeds its main topic's {} plus families.headroom ({} bytes together). If the \
          error handler adds that much, for example by encoding the record as base64, raise families.headroom to cover the \
-         main topic's largest record, and run sizegate check --cluster.{older}",
+         main topic's largest record, and run sizegate check --cluster.",
         limit.gate.limit_key(),
         grouped(limit.value)
     ))

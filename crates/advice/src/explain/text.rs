@@ -9,7 +9,7 @@ use super::changes::{Cure, Step};
 use super::checks::{Check, CheckOutcome, Party, Prediction, Row, predict};
 use super::divert::NO_TRANSACTIONS;
 use super::full_batch::FullBatch;
-use super::{AdviceState, Answer, EstimatedRecord, Outage, SizeBasis};
+use super::{AdviceState, Answer, EstimatedRecord, Outage, SizeBasis, preferred};
 use sizegate_policy::libraries::large_values::NOT_SHRINKABLE;
 
 /// Summarises the result in a few sentences, with the reservation that the origin of the sizes
@@ -210,6 +210,9 @@ fn refusal(
     if !first.is_total()
         && let Some(sentence) = full_batch.and_then(|batch| batch.describe(case))
     {
+        let _ = write!(text, " {sentence}");
+    }
+    for sentence in preferred::for_prediction(case, prediction) {
         let _ = write!(text, " {sentence}");
     }
     text

@@ -48,6 +48,8 @@ pub struct AlignPlan {
     pub detected: Vec<String>,
     /// The topics and patterns of configured families that match no topic.
     pub missing: Vec<String>,
+    /// The retry and dead-letter topics that belong to no family.
+    pub without_family: Vec<String>,
     /// The gaps that remain after the changes, because no topic config closes them.
     pub misaligned: Vec<Finding>,
 }
@@ -58,6 +60,7 @@ pub struct AlignPlan {
 pub fn plan(comparison: &Comparison<'_>, ceiling: Option<u64>, detected: bool) -> AlignPlan {
     let mut plan = plan_round(comparison, ceiling, detected);
     plan.missing = super::families::missing_topics(comparison);
+    plan.without_family = comparison.topics_without_family();
     let mut facts = comparison.facts.clone();
     // Follow chains of families. The number of rounds is bounded, because a cycle would never
     // converge.

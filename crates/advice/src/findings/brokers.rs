@@ -247,7 +247,7 @@ fn frame_limit(comparison: &Comparison<'_>, min_socket_bytes: u64, found: &mut V
         .iter()
         .filter(|topic| !topic.is_internal);
     let limits = limits.filter_map(|topic| {
-        let policy = comparison.policy.for_topic(&topic.name);
+        let policy = comparison.policy.with_headroom_only(&topic.name);
         Some((topic, comparison.batch_limit(&policy, &topic.name)?))
     });
     let largest: Option<(_, Limit)> = limits.max_by_key(|(_, limit)| limit.value);

@@ -3,6 +3,7 @@
 
 mod causes;
 mod harmless;
+mod room;
 
 use super::*;
 use crate::testing::config;
@@ -211,7 +212,7 @@ fn advised_limits_come_with_the_settings_that_make_them_valid() {
 fn an_advised_rule_names_the_rules_that_it_would_shadow() {
     let facts = cluster(&[("connect-configs", MIB)]);
     let yaml = "rules: [{name: exact, topics: [connect-configs], limits: {record_bytes: 1KiB}},\n\
-                {name: wide, topics: ['connect-*'], limits: {record_bytes: 2KiB}}]";
+                {name: wide, topics: [connect-configs, other], limits: {record_bytes: 2KiB}}]";
     for rule in [FindingRule::InternalTopic, FindingRule::RuleNeverReached] {
         let fix = first(rule, yaml, &facts).unwrap().fix;
         assert!(
@@ -286,4 +287,20 @@ fn the_streams_guide_exempts_every_internal_topic_of_a_foreign_key_join() {
     let guide = sizegate_test_support::guide::Guide::read("docs/applications.md");
     let exempting = limits.to_owned() + &guide.block("streams-internal");
     assert_eq!(first(FindingRule::InternalTopic, &exempting, &facts), None);
+}
+
+#[test]
+fn a_pattern_behind_its_named_exceptions_is_reached_by_future_topics() {
+    let facts = cluster(&[("a", MIB), ("ab", MIB)]);
+    for (earlier, later, is_reported) in [
+        ("a, ab", "'a*'", false),
+        ("a, ab", "ab, other", true),
+        ("'?', '?b'", "'a*'", true),
+        ("a, '*b'", "'a*'", true),
+    ] {
+        let rule = |name, topics| format!("{{name: {name}, topics: [{topics}], action: observe}}");
+        let yaml = format!("rules: [{}, {}]", rule("x", earlier), rule("y", later));
+        let finding = first(FindingRule::RuleNeverReached, &yaml, &facts);
+        assert_eq!(finding.is_some(), is_reported, "{yaml}");
+    }
 }

@@ -36,7 +36,7 @@ pub(super) fn find(comparison: &Comparison<'_>, found: &mut Vec<Occurrence>) {
         if !topic.is_internal {
             let policy = comparison.policy.for_topic(&topic.name);
             recompressed(comparison, topic, found);
-            decompressed_below_limit(comparison, topic, &policy, found);
+            decompressed_below_limit(comparison, topic, found);
             small_limit(comparison, topic, &policy, found);
             rule_above_topic(comparison, topic, found);
         }
@@ -116,17 +116,18 @@ fn rule_batch_limit(comparison: &Comparison<'_>, topic: &TopicFacts) -> Option<L
         .cloned()
 }
 
-/// Returns the topic limit that the batches and records need which the topic's rule allows
-/// explicitly.
+/// Returns the topic limit that the batches and records need which the topic's rule, or its room
+/// for dead letters, allows explicitly.
 fn needed_by_rule(comparison: &Comparison<'_>, topic: &TopicFacts) -> u64 {
     let policy = comparison.policy.member_policy(&topic.name);
+    let is_explicit = |limit: &Limit| limit.is_room || is_set_by_rule(limit);
     let of_records = policy.inside_limits().iter().filter(|limit| {
-        is_set_by_rule(limit) && matches!(limit.gate, Gate::Record | Gate::Estimate | Gate::Value)
+        is_explicit(limit) && matches!(limit.gate, Gate::Record | Gate::Estimate | Gate::Value)
     });
     let record_bytes = of_records
         .map(|limit| limit.value.saturating_add(REQUEST_OVERHEAD_BYTES))
         .min();
-    let batch = policy.total(Gate::Batch).filter(|it| is_set_by_rule(it));
+    let batch = policy.total(Gate::Batch).filter(|it| is_explicit(it));
     let batch_bytes = batch.map(|limit| limit.value);
     batch_bytes.or(record_bytes).unwrap_or(0)
 }
@@ -242,12 +243,12 @@ fn recompressed(comparison: &Comparison<'_>, topic: &TopicFacts, found: &mut Vec
 fn decompressed_below_limit(
     comparison: &Comparison<'_>,
     topic: &TopicFacts,
-    policy: &TopicPolicy,
     found: &mut Vec<Occurrence>,
 ) {
     let Some(setting) = topic.max_decompressed_message_bytes() else {
         return;
     };
+    let policy = &comparison.policy.with_headroom_only(&topic.name);
     // Each of these gates bounds a single record, so the smallest limit applies.
     let bounds = policy.inside_limits().iter().filter(|limit| {
         matches!(

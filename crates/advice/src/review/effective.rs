@@ -68,10 +68,7 @@ impl<'a> Effective<'a> {
         members.retain(|member| comparison.learned(&member.topic).is_none());
         let offload = policy.offload.as_ref();
         Self {
-            rule: RuleKeys::new(
-                rules.rule_for_client(topic, client),
-                rules.rule_in_effect(topic, client),
-            ),
+            rule: RuleKeys::new(rules, topic, client),
             action: policy.action,
             frame_bytes: rules.frame_bytes,
             limits: limits.map(|limit| (limit.gate, limit.value)).collect(),

@@ -1,6 +1,7 @@
 //! Selects the keys of a rule that are compared as they are written.
 
 use sizegate_config::{Codecs, Limits, Offload, Rule, TopicConfig};
+use sizegate_policy::{ClientRules, Policy};
 use sizegate_protocol::vocabulary::ErrorCode;
 
 /// The keys of the rules in effect for one topic and client, except for the limits and the action.
@@ -17,13 +18,15 @@ pub(super) struct RuleKeys<'a> {
 }
 
 impl<'a> RuleKeys<'a> {
-    /// Combines a topic's own rule with the rule in effect. The two differ for a member, which
-    /// inherits its main topic's rule except for `topic_config` and `codecs`.
-    pub(super) fn new(own: Option<&'a Rule>, in_effect: Option<&'a Rule>) -> Self {
-        let own = own.map_or_default(Self::of);
+    /// Combines the rules that apply to a topic. They differ for a member, which inherits its main
+    /// topic's rule except for `topic_config` and `codecs`.
+    pub(super) fn new(policy: &'a Policy, topic: &str, client: &ClientRules) -> Self {
+        let own = policy.rule_for_client(topic, client);
+        let of_codecs = policy.codec_rule(topic, client);
+        let in_effect = policy.rule_in_effect(topic, client);
         Self {
-            topic_config: own.topic_config,
-            codecs: own.codecs,
+            topic_config: own.map_or_default(Self::of).topic_config,
+            codecs: of_codecs.map_or_default(Self::of).codecs,
             ..in_effect.map_or_default(Self::of)
         }
     }

@@ -52,6 +52,10 @@ pub(crate) const TOPIC: Table<TopicSettings> = Table(&[
     (TIMESTAMP_TYPE, |topic, config| {
         topic.retention.uses_append_time = effective(config, |kind| Some(kind == "LogAppendTime"))
     }),
+    ("errors.deadletterqueue.group.enable", |topic, config| {
+        let enabled = effective(config, |value| value.parse().ok());
+        topic.is_share_group_queue = enabled.map(|setting| setting.value())
+    }),
 ]);
 
 pub(crate) const BROKER: Table<BrokerFacts> = Table(&[

@@ -23,7 +23,7 @@ pub enum GapFix {
 
 impl Policy {
     /// Returns the change that closes a gap. A gap of zero needs no change, unless it is zero only
-    /// because of the room for dead letters. That room does not cover older, larger records.
+    /// because of the room for dead letters. That room may not cover older, larger records.
     pub fn gap_fix(&self, family: &Family, member: &Member, gap: &Gap) -> Option<GapFix> {
         if let Some(declaration) = self.declaration(family, member, gap) {
             return Some(GapFix::Declare(declaration));

@@ -47,6 +47,9 @@ pub struct Gap {
     /// The amount by which the member's limit is too small, or 0 if it suffices; `None` if the main
     /// topic is unlimited.
     pub missing_bytes: Option<u64>,
+    /// Whether the member's limit is at least the main topic's limit at the broker, so that it also
+    /// covers records that are older than sizegate's limits. Offloaded values can be larger.
+    pub covers_older_records: bool,
 }
 
 impl Gap {
@@ -73,7 +76,7 @@ pub fn largest_gap(gaps: &[Gap]) -> Option<u64> {
     gaps.iter().filter_map(|gap| gap.missing_bytes).max()
 }
 
-/// Returns the limits of a topic's [`Policy::base_policy`] or [`Policy::member_policy`]. `learned`
+/// Returns the limits of a topic's [`Policy::main_policy`] or [`Policy::member_policy`]. `learned`
 /// is its limit at the broker, which applies regardless of the configuration.
 pub fn own_limits(mut own: TopicPolicy, learned: Option<LearnedBatchLimit>) -> Vec<Limit> {
     own.inherits = true;
@@ -90,7 +93,7 @@ pub fn gaps(
     learned: impl Fn(&str) -> Option<LearnedBatchLimit>,
 ) -> Vec<Gap> {
     let headroom = policy.families().headroom_bytes();
-    let of_main = own_limits(policy.base_policy(main), learned(main));
+    let of_main = own_limits(policy.main_policy(main), learned(main));
     let largest_batch = policy.largest_failed_batch(main, member);
     let main_bytes = |gate: Gate| {
         let own = of_main.iter().find(|limit| limit.gate == gate);
@@ -99,6 +102,10 @@ pub fn gaps(
             .into_iter()
             .chain(implied)
             .min()
+    };
+    let stored_bytes = match policy.offload_in_effect(main) {
+        Some(_) => None,
+        None => learned(main).map(|limit| limit.value),
     };
     let gap = |gate: Gate, holder, main_bytes: Option<u64>, member_bytes| {
         let headroom_bytes = if gate.grows() { headroom } else { 0 };
@@ -113,6 +120,8 @@ pub fn gaps(
                 main.saturating_add(headroom_bytes)
                     .saturating_sub(member_bytes)
             }),
+            covers_older_records: stored_bytes
+                .is_some_and(|bytes| size_at(gate, bytes).min(bytes) <= member_bytes),
         }
     };
     let of_member = |limit: Limit| {
@@ -177,6 +186,7 @@ pub fn decompression_gap(
         topic_config: Some(MAX_DECOMPRESSED_MESSAGE_BYTES),
         headroom_bytes: needed_bytes.saturating_sub(main_bytes),
         missing_bytes: Some(needed_bytes.saturating_sub(member_bytes)),
+        covers_older_records: false,
     })
 }
 

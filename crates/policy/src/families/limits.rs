@@ -50,11 +50,16 @@ impl Policy {
         policy
     }
 
+    /// Returns a [`Policy::base_policy`] without the room for dead letters. A family is aligned
+    /// with these limits of its main topic, even if that is named like a member.
+    pub fn main_policy(&self, topic: &str) -> TopicPolicy {
+        self.resolve_base(topic, &ClientRules::default(), &mut Vec::new())
+    }
+
     /// Returns a [`Policy::member_policy`] with the limits as the operator wrote them, without the
     /// room for dead letters.
     pub fn written_policy(&self, topic: &str) -> TopicPolicy {
-        self.resolve_base(topic, &ClientRules::default(), &mut Vec::new())
-            .without_inherited_limits()
+        self.main_policy(topic).without_inherited_limits()
     }
 
     /// Implements [`Policy::base_policy_for`]. `path` holds the topics being resolved, because
@@ -257,7 +262,7 @@ fn derived(
         source: LimitSource::Family,
         name: Some(Arc::clone(&member.topic)),
         headroom_bytes: headroom,
-        is_shared_with_main: false,
+        is_room: false,
         member_limit: Some(origin),
     })
 }

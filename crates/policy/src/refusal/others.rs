@@ -97,6 +97,9 @@ impl OtherLimits {
             let gate = limit.gate;
             let name = limit.name.as_deref().unwrap_or_default();
             let setting = match limit.source {
+                LimitSource::Rule if limit.is_room => {
+                    format!("the {gate} limit for dead-letter topics")
+                }
                 LimitSource::Rule => format!("{} of \"{}\"", gate.limit_key(), message.name(name)),
                 LimitSource::Topic | LimitSource::Broker => {
                     format!("the topic's {MAX_MESSAGE_BYTES}")

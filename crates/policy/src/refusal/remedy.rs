@@ -5,7 +5,7 @@ use sizegate_protocol::inspect::RecordSummary;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
     BATCHING_BYTES, Field, Gate, LIMITS, Limit, LimitSource, MemberLimit, Note, OFFLOAD_MAX_BYTES,
-    Size, no_limit,
+    Size,
 };
 
 use super::builder::RefusalBuilder;
@@ -83,8 +83,8 @@ pub(super) fn write(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
     let is_exempt = refusal.notes.contains(&RefusalNote::Exempt);
     if !is_exempt && let Some(own) = refusal.remedy {
         message.push(Role::OwnRemedy, own);
-        // The rule's remedy is meant for the main topic's producers, so also refer to `explain`.
-        if refusal.violation.limit.is_shared_with_main {
+        // The rule's remedy is meant for other topics' producers, so also refer to `explain`.
+        if refusal.violation.limit.is_room {
             message.push(Role::Pointer, format!("{TO_ALLOW} {RUN_EXPLAIN}"));
         }
     } else if let Some(rule) = refusal.codecs {
@@ -108,11 +108,10 @@ pub(super) fn write_default(
         _ => for_one_limit(refusal, others, message),
     };
     let limit = &refusal.violation.limit;
-    if limit.is_shared_with_main && refusal.violation.unreadable.is_none() {
+    if limit.is_room && refusal.violation.unreadable.is_none() {
         advice.raise = Some(format!(
-            "ask an administrator to give this topic a rule of its own with {}: {}",
+            "ask an administrator to declare this topic in families.members, or else to raise {} in a rule for it alone",
             limit.gate.limit_key(),
-            no_limit(limit.gate)
         ));
     }
     let needs_plan = !others.exceeded.is_empty() || others.needs_plan && advice.raise.is_some();
@@ -202,7 +201,7 @@ fn for_one_limit(
         (_, _, Some((option, Some(raise)))) => Advice::of(option).or_raise(raise),
         (_, _, Some((option, None))) => Advice::of(option),
         // The producer of a dead letter cannot change its content.
-        (_, _, None) if limit.is_shared_with_main => less(),
+        (_, _, None) if limit.is_room => less(),
         (_, _, None) => less().or("store the content elsewhere and send a reference"),
     }
 }

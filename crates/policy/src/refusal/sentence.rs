@@ -263,6 +263,10 @@ fn describe_headers(record: Option<RecordSummary>, violation: &Violation, messag
         let text = format!("The record's headers account for {bytes} bytes.");
         message.push(Role::Detail, text);
     }
+    if includes_headers && fits_without_headers(record, violation) {
+        let details = &mut message.details;
+        details.add_number(Field::LargeHeadersBytes, record.headers_bytes);
+    }
 }
 
 fn batch_phrase(facts: Option<&BatchFacts>) -> String {
@@ -304,6 +308,9 @@ fn limit_origin(limit: &Limit, message: &mut Message) -> String {
             " that sizegate can buffer within its memory.limit".to_owned()
         }
         LimitSource::Rule if limit.gate == Gate::Frame => " set by listener.frame_bytes".to_owned(),
+        LimitSource::Rule if limit.is_room => {
+            format!(" for dead-letter topics ({})", limit.room_origin())
+        }
         LimitSource::Rule => {
             let setter = if name == LIMITS {
                 "the configuration's limits".to_owned()
@@ -311,7 +318,6 @@ fn limit_origin(limit: &Limit, message: &mut Message) -> String {
                 format!("rule \"{name}\"")
             };
             let headroom = match limit.headroom_bytes {
-                0 if limit.is_shared_with_main => " for its main topic".to_owned(),
                 0 => String::new(),
                 bytes => format!(
                     " for its main topic, including {} of headroom",

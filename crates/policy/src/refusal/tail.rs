@@ -28,7 +28,7 @@ pub(super) fn tail(
         .add_number(Field::LimitBytes, limit.value)
         .add(Field::Source, limit.source);
     match (limit.source, &limit.name) {
-        (LimitSource::Rule, Some(rule)) if limit.is_shared_with_main => fields
+        (LimitSource::Rule, Some(rule)) if limit.is_room => fields
             .add(Field::Rule, name(rule))
             .add_number(Field::HeadroomBytes, limit.headroom_bytes),
         (LimitSource::Rule, Some(rule)) => fields.add(Field::Rule, name(rule)),

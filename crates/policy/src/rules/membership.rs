@@ -3,7 +3,7 @@
 //! A dead-letter topic is often created by its first record, and a replica may be unable to list
 //! topics. A declaration with an exact main topic therefore applies to its members by name.
 
-use sizegate_config::families::DeclaredMain;
+use sizegate_config::families::{DeclaredMain, Family, Membership};
 
 use super::Policy;
 use crate::libraries::internal_topics::is_internal_to_kafka;
@@ -22,6 +22,18 @@ impl Policy {
     pub fn mains_of(&self, topic: &str) -> Vec<&str> {
         let families = self.families().of_member(topic);
         self.with_mains_by_name(topic, families.map(|family| &*family.main).collect())
+    }
+
+    /// Returns the main topics of the families that declare this member, with any alignment.
+    pub(crate) fn declaring_mains(&self, topic: &str) -> Vec<&str> {
+        let declares = |family: &&Family| {
+            let mut members = family.members.iter();
+            members.any(|it| &*it.topic == topic && it.membership == Membership::Configured)
+        };
+        let listed = self.families().of_member(topic).filter(declares);
+        let listed = listed.map(|family| &*family.main);
+        let by_name = self.declared_mains(topic).into_iter();
+        listed.chain(by_name.map(|main| &*main.topic)).collect()
     }
 
     fn with_mains_by_name<'a>(&'a self, topic: &str, mut mains: Vec<&'a str>) -> Vec<&'a str> {

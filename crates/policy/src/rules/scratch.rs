@@ -19,6 +19,11 @@ pub fn scratch_topic(id: u32, model: Option<&str>) -> Option<String> {
     (name.len() <= MAX_TOPIC_NAME_BYTES).then_some(name)
 }
 
+/// Returns whether a topic is named like a scratch topic.
+pub fn is_scratch(topic: &str) -> bool {
+    topic.starts_with(PREFIX)
+}
+
 /// Returns the name under which the policy knows `topic`: the model of a scratch topic, otherwise
 /// its own.
 pub(crate) fn policy_name(topic: &str) -> &str {

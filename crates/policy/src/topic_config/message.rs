@@ -152,7 +152,7 @@ pub(crate) fn finish_refusal(
                 source: fields.source,
                 name: Some(name),
                 headroom_bytes: 0,
-                is_shared_with_main: false,
+                is_room: false,
                 member_limit: None,
             },
             size: Size::Exact(match fields.value {

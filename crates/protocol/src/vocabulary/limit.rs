@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Gate, LimitSource};
+use crate::text::grouped;
 
 /// A measured size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,12 +38,11 @@ pub struct Limit {
     /// [`LimitSource::Family`].
     pub name: Option<Arc<str>>,
     /// The adjustment by `families.headroom`. For [`LimitSource::Family`], it was subtracted from
-    /// the member's limit. Otherwise it was added, because the topic takes the limit from its main
-    /// topic.
+    /// the member's limit. Otherwise it was added, because the topic receives dead letters.
     pub headroom_bytes: u64,
-    /// Whether the topic is only named like a member, and this limit comes from a setting that it
-    /// shares with its possible main topics. Raising the setting would raise their limits too.
-    pub is_shared_with_main: bool,
+    /// Whether this is the room for dead letters, which a topic that is only named like a member
+    /// gets in place of the limit that `name` sets for other topics too.
+    pub is_room: bool,
     /// For [`LimitSource::Family`], the origin of the member's limit, unless that is the broker's
     /// limit for the member.
     pub member_limit: Option<MemberLimit>,
@@ -57,16 +57,24 @@ impl Limit {
             (LimitSource::Family, Gate::Batch | Gate::Uncompressed)
         )
     }
-}
 
-/// Returns the config value that removes a rule's own limit at a gate.
-pub const fn no_limit(gate: Gate) -> &'static str {
-    match gate {
-        // `none` would also stop sizegate from enforcing the topic's limit at the broker.
-        Gate::Batch => "inherit",
-        _ => "none",
+    /// Describes how the room for dead letters comes about, if [`Limit::is_room`].
+    pub fn room_origin(&self) -> String {
+        let base = if self.value.saturating_sub(self.headroom_bytes) > MIN_ROOM_BYTES {
+            format!("the configuration's largest {}", self.gate.limit_key())
+        } else {
+            "1 MiB as a minimum".to_owned()
+        };
+        match self.headroom_bytes {
+            0 => base,
+            bytes => format!("{base}, plus {} of headroom", grouped(bytes)),
+        }
     }
 }
+
+/// The smallest room for dead letters, without the headroom. No producer sends a larger record with
+/// its default settings.
+pub const MIN_ROOM_BYTES: u64 = 1 << 20;
 
 /// The origin of a family member's limit, other than its broker.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,6 +2,10 @@
 
 use super::{Malformed, MalformedReason, Reader};
 
+/// The client id of sizegate's own requests, except Fetch and a connection's first one, whose id
+/// detects a loop.
+pub const OWN_CLIENT_ID: &str = "sizegate";
+
 /// The client id of sizegate's own Fetch requests. A proxy never redeems tickets for it, so that a
 /// command sees what is stored even if it is pointed at a proxy.
 pub const STORED_RECORDS_CLIENT_ID: &str = "sizegate-stored-records";

@@ -213,7 +213,7 @@ pub(crate) fn refuse_oversized(
             source: LimitSource::Rule,
             name: None,
             headroom_bytes: 0,
-            is_shared_with_main: false,
+            is_room: false,
             member_limit: None,
         };
         let violation = Violation {
@@ -230,13 +230,18 @@ pub(crate) fn refuse_oversized(
                 .map_or(sizegate_telemetry::OTHER, |known| &known.name),
         );
         metrics.violation(Gate::Frame, LimitSource::Rule, action);
+        let header = contents.headers.get(entry);
+        let header = header.and_then(|bytes| BatchHeader::read(bytes).ok());
+        let is_split = header.is_some_and(|header| client.splits(&header));
+        let is_resent = contents.acks != 0 && is_split;
+        if !is_forwarded && !is_resent && client.sends_dead_letters(&shared.policy.load(), &topic) {
+            metrics.dead_letters_refused.inc();
+        }
         let place = TopicPartition {
             topic: topic.into(),
             partition,
         };
-        let header = contents.headers.get(entry);
-        let fails_transaction = (header.and_then(|bytes| BatchHeader::read(bytes).ok()))
-            .is_some_and(|header| header.is_transactional() && !client.splits(&header));
+        let fails_transaction = !is_split && header.is_some_and(|it| it.is_transactional());
         let refusal = RefusalBuilder::new(shared.next_refusal_id(), enforcement, place, violation)
             .client(client.library(), client.framework())
             .notes(fails_transaction.then_some(RefusalNote::TransactionFails))

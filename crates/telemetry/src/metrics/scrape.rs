@@ -99,6 +99,7 @@ fn topic_counts(topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
     let mut refused_records = MetricFamily::counters(specs::REFUSED_RECORDS);
     let mut collateral = MetricFamily::counters(specs::COLLATERAL_RECORDS);
     let mut diverted = MetricFamily::counters(specs::DIVERTED_RECORDS);
+    let mut dead_letters = MetricFamily::counters(specs::DEAD_LETTERS_REFUSED);
     for topic in topics {
         let name = topic.label();
         // Export these from zero, so that the first refusal is an increase rather than a new
@@ -106,9 +107,15 @@ fn topic_counts(topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
         batches.counter(&[name, "forwarded"], topic.forwarded.get());
         batches.counter(&[name, "refused"], topic.refused.get());
         batches.counter_if_used(&[name, "observed"], topic.observed.get());
+        batches.counter_if_used(&[name, "exempt"], topic.exempt.get());
         batches.counter_if_used(&[name, "offloaded"], topic.offloaded.get());
         batches.counter_if_used(&[name, "diverted"], topic.diverted.get());
         diverted.counter_if_used(&[name], topic.diverted_records.get());
+        dead_letters.counter_if_used(&[name, "sizegate"], topic.dead_letters_refused.get());
+        dead_letters.counter_if_used(
+            &[name, "broker"],
+            topic.dead_letters_refused_by_broker.get(),
+        );
         loops.counter_if_used(&[name], topic.loops.get());
         for &gate in Gate::ALL {
             near_limit.counter_if_used(&[name, gate.label()], topic.near_limit_count(gate));
@@ -134,6 +141,7 @@ fn topic_counts(topics: &[Arc<TopicMetrics>]) -> Vec<MetricFamily> {
         refused_records,
         collateral,
         diverted,
+        dead_letters,
     ]
     .into()
 }

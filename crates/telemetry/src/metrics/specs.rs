@@ -4,10 +4,10 @@ use crate::prometheus_text::MetricSpec;
 
 pub(super) const PRODUCE_BATCHES: MetricSpec = (
     "produce_batches_total",
-    "Record batches sent by producers, by verdict: forwarded, refused, observed (over a limit, and \
-     forwarded), offloaded (values moved to the object store), diverted (records moved to a side topic). A batch is also \
-     refused if it cannot be offloaded. The log then names the store or the memory, and the client may have retried \
-     successfully.",
+    "Record batches sent by producers, by verdict: forwarded, refused, observed (over a limit that is not enforced yet, and \
+     forwarded), exempt (over a limit that a declared family member only inherits, and forwarded), offloaded (values moved to \
+     the object store), diverted (records moved to a side topic). A batch is also refused if it cannot be offloaded. The log \
+     then names the store or the memory, and the client may have retried successfully.",
     &["topic", "verdict"],
 );
 pub(super) const REFUSED_RECORDS: MetricSpec = (
@@ -20,6 +20,12 @@ pub(super) const COLLATERAL_RECORDS: MetricSpec = (
     "Refused records other than the one that exceeded a limit, from clients that do not resend them. With action \
      observe, the records that enforcing would cost.",
     &["topic", "action"],
+);
+pub(super) const DEAD_LETTERS_REFUSED: MetricSpec = (
+    "dead_letters_refused_total",
+    "Batches that sizegate or the broker refused at a limit, for a declared family member or a topic that is named like one. \
+     A batch that its client splits counts only if a part of it is refused for good.",
+    &["topic", "refused_by"],
 );
 pub(super) const DIVERTED_RECORDS: MetricSpec = (
     "diverted_records_total",

@@ -126,6 +126,30 @@ groups:
           description: "About {{ $value | printf `%.0f` }} records failed with a refused batch in the last 10 minutes, because their client does not resend the rest of such a batch. Another action can keep them. For the client and the remedy, see /api/v1/refusals?peers=1&topic={{ $labels.topic }}"
           runbook: "docs/troubleshooting.md#producers"
 
+      - alert: SizegateDeadLettersRefused
+        expr: |
+          sum by (namespace, topic, refused_by) (
+            increase(sizegate_dead_letters_refused_total[10m])
+              or
+            label_replace(
+              sum_over_time((
+                min_over_time(sizegate_dead_letters_refused_total[1m])
+                  unless sizegate_dead_letters_refused_total offset 1m
+                  unless on (job, instance) (
+                    ((process_start_time_seconds and on (job, instance) sizegate_build_info) < time() - 300)
+                      unless on (job, instance) (up offset 1m == 1)
+                  )
+                  and on () sizegate:watching offset 1m
+              )[10m:1m]),
+              "born", "yes", "", ""
+            )
+          ) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "Dead letters for {{ $labels.topic }} are too large (refused by: {{ $labels.refused_by }})"
+          description: "About {{ $value | printf `%.0f` }} batches of retries or dead letters were refused in the last 10 minutes. Connect drops such a record, Spring repeats it, and other frameworks stop. For the limit and the remedy, see /api/v1/refusals?peers=1&topic={{ $labels.topic }}"
+          runbook: "docs/troubleshooting.md#producers"
+
       - alert: SizegateRefusals
         expr: |
           sum by (namespace, topic) (
@@ -217,7 +241,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Batches for {{ $labels.topic }} were over a limit, and were forwarded"
-          description: "About {{ $value | printf `%.0f` }} oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode. A family member also reports the limits that it only inherits, which needs no action."
+          description: "About {{ $value | printf `%.0f` }} oversized batches were forwarded in the last hour because the rule or the proxy is in observe mode."
           runbook: "docs/troubleshooting.md#producers"
 
       - alert: SizegateNearLimit

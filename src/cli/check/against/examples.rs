@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use regex_automata::PatternID;
 use regex_automata::hybrid::LazyStateID;
 use sizegate_advice::review::Identity;
-use sizegate_config::families::member_words;
+use sizegate_config::families::{is_named_like_member, member_words};
 use sizegate_config::{Clients, Config, MAIN, NamePattern, TopicPattern};
 use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
 
@@ -18,6 +18,9 @@ const INVALID_NAMES: [&str; 3] = ["", ".", ".."];
 const MAX_CLIENTS: usize = 2_000;
 /// The characters of a topic's name. Examples use the first one wherever any would match.
 const LETTERS: &str = "xabcdefghijklmnopqrstuvwyz0123456789.-_ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+
+/// A regular expression for names such as `shop.orders-dlq.v1`.
+const INNER_WORD: &str = ".*[a-z0-9][-._]dlq[-._][a-z0-9].*";
 
 /// Returns the regular expressions of the patterns that decide a topic's policy.
 fn topic_patterns(configs: [&Config; 2]) -> BTreeSet<String> {
@@ -72,9 +75,10 @@ pub(super) fn topics(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<Strin
 /// Returns unlisted names like those of retry and dead-letter topics, or `None` if there are too
 /// many.
 ///
-/// Such a topic's limits depend on the patterns that match three names: its own, its main topic's,
-/// and its own with an ordinary ending. The result has a name with a conventional ending for each
-/// combination of those patterns, and a name with a prefix for each kind of main topic.
+/// Such a topic's limits depend on the patterns that match three names: its own, and its own
+/// without its word or with an ordinary one. The result has a name with a conventional ending for
+/// each combination of those patterns, a name with a prefix for each kind of ordinary topic, and a
+/// name with a word in the middle for each combination of patterns that match such a name.
 pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec<String>> {
     if !configs.iter().any(|config| config.families.detect) {
         return Some(Vec::new());
@@ -112,8 +116,22 @@ pub(super) fn like_members(configs: [&Config; 2], listed: &[&str]) -> Option<Vec
             }
         }
     }
-    let mut names = [with_ending, with_prefix].concat();
+    let mut names = [
+        with_ending,
+        with_prefix,
+        with_inner_word(configs, &excluded)?,
+    ]
+    .concat();
     names.retain(|name| name.len() <= MAX_TOPIC_NAME_BYTES && !excluded.contains(&**name));
+    Some(names)
+}
+
+/// Returns a shortest name with a member's word in the middle for each combination of patterns.
+fn with_inner_word(configs: [&Config; 2], excluded: &HashSet<&str>) -> Option<Vec<String>> {
+    let mut patterns = topic_patterns(configs);
+    patterns.insert(TopicPattern::Regex(INNER_WORD.to_owned()).to_regex(None));
+    let mut names = search(&patterns, LETTERS, excluded)?;
+    names.retain(|name| is_named_like_member(name));
     Some(names)
 }
 

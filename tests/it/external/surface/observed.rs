@@ -464,8 +464,8 @@ fn list_offline_commands(entries: &mut Entries) {
         entries,
     );
 
-    let [old, new] = [("old.yaml", 2), ("new.yaml", 1)].map(|(name, kib)| {
-        write(name, &format!("cluster: {{bootstrap_servers: [localhost:9092]}}\nlimits: {{record_bytes: {kib}KiB}}"))
+    let [old, new] = [("old.yaml", 2), ("new.yaml", 1)].map(|(name, mib)| {
+        write(name, &format!("cluster: {{bootstrap_servers: [localhost:9092]}}\nlimits: {{record_bytes: {mib}MiB}}"))
     });
     list_command(
         "check --no-secrets",

@@ -314,7 +314,7 @@ impl Draft<'_> {
             Target::Budget => self.config.memory_budget_bytes = value,
             Target::MemoryLimit => self.config.memory_limit = MemoryLimit::Bytes(value),
             Target::Writer(main) => return self.raise_writers(main, value),
-            Target::RuleFor(topic, key) => {
+            Target::RuleFor(topic, key) | Target::OwnRule(topic, key) => {
                 let name = self.rule_for(topic);
                 return self.set(Target::Rule(name, *key), value);
             }
@@ -489,12 +489,12 @@ impl Draft<'_> {
                 ..shared
             },
         );
-        // A rule that matches only a dead-letter topic adds no headroom to its limits, so remove
-        // from the copy each limit that had headroom in the shared rule.
+        // A rule that matches only a dead-letter topic leaves it no room, so the copy must state
+        // each limit that the topic had under the shared rule.
         for after in self.configured_limits() {
             let previous = before.iter().find(|it| it.gate == after.gate);
             if let Some(limit) = previous.filter(|it| it.value > after.value) {
-                self.raise_rule(&name, RuleKey::NoLimit(limit.gate), limit.value);
+                self.raise_rule(&name, RuleKey::Limit(limit.gate), limit.value);
             }
         }
     }
@@ -560,8 +560,6 @@ fn raise_in_rule(rule: &mut Rule, key: RuleKey, value: u64) -> Option<()> {
         RuleKey::Limit(Gate::Batch) => rule.limits.batch_bytes = Some(BatchLimit::Bytes(value)),
         RuleKey::Limit(Gate::Ratio) => rule.limits.ratio = Some(ConfiguredLimit::At(value as f64)),
         RuleKey::Limit(gate) => *rule.limits.size_mut(gate)? = Some(ConfiguredLimit::At(value)),
-        RuleKey::NoLimit(Gate::Batch) => rule.limits.batch_bytes = Some(BatchLimit::Inherit),
-        RuleKey::NoLimit(gate) => *rule.limits.size_mut(gate)? = Some(ConfiguredLimit::None),
         RuleKey::OffloadMaximum => rule.offload.as_mut()?.max_bytes = Some(value),
         RuleKey::Bound(key) => {
             let governed = rule.topic_config.as_mut()?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sizegate_config::size_text;
-use sizegate_protocol::vocabulary::{Codec, Gate, no_limit};
+use sizegate_protocol::vocabulary::{Codec, Gate};
 
 use super::{Change, Cure, RuleKey, Step, Target, TopicKey};
 use crate::explain::Question;
@@ -137,13 +137,14 @@ impl Plan {
             Target::Writer(main) => return writer_changes(main, *bytes, values),
             Target::Frame | Target::Budget | Target::MemoryLimit => restart_change(values),
             Target::Rule(name, _) => self.rule_change(name, values),
-            Target::RuleFor(topic, key) => {
-                let text = match key {
-                    RuleKey::NoLimit(_) => format!(
-                        "Give {topic} a rule of its own in sizegate, before any other that matches it, and set this in it:"
-                    ),
-                    _ => format!("Set this in sizegate's rule for {topic}:"),
-                };
+            Target::RuleFor(topic, _) => {
+                let text = format!("Set this in sizegate's rule for {topic}:");
+                Change::new(Step::Topic, "rule", None, &text, yaml(values))
+            }
+            Target::OwnRule(topic, _) => {
+                let text = format!(
+                    "Give {topic} a rule of its own in sizegate, before any other that matches it, and set this in it:"
+                );
                 Change::new(Step::Topic, "rule", None, &text, yaml(values))
             }
             Target::Producer | Target::Buffer | Target::Response | Target::Fetch => {
@@ -279,8 +280,8 @@ fn path(target: &Target) -> Vec<&'static str> {
         Target::Frame => vec!["listener", "frame_bytes"],
         Target::Budget => vec!["memory", "budget"],
         Target::MemoryLimit => vec!["memory", "limit"],
-        Target::Rule(_, key) | Target::RuleFor(_, key) => match key {
-            RuleKey::Limit(gate) | RuleKey::NoLimit(gate) => vec!["limits", gate.limit_key()],
+        Target::Rule(_, key) | Target::RuleFor(_, key) | Target::OwnRule(_, key) => match key {
+            RuleKey::Limit(gate) => vec!["limits", gate.limit_key()],
             RuleKey::OffloadMaximum => vec!["offload", "max_bytes"],
             RuleKey::Bound(TopicKey::Segment) => vec!["topic_config", "segment_bytes", "max"],
             RuleKey::Bound(_) => vec!["topic_config", "max_message_bytes", "max"],
@@ -303,7 +304,6 @@ fn yaml(values: &[(&Target, u64)]) -> String {
         let value = match target {
             Target::Rule(_, key) | Target::RuleFor(_, key) => match key {
                 RuleKey::Limit(Gate::Ratio) => value.to_string(),
-                RuleKey::NoLimit(gate) => no_limit(*gate).to_owned(),
                 _ => size_text(*value),
             },
             _ => size_text(*value),

@@ -219,9 +219,10 @@ fn consequence(
     }
 }
 
+/// Returns a main topic's own limit at a gate.
 fn limit(comparison: &Comparison<'_>, topic: &str, gate: Gate) -> Option<Limit> {
     let limits = own_limits(
-        comparison.policy.base_policy(topic),
+        comparison.policy.main_policy(topic),
         comparison.learned(topic),
     );
     limits.into_iter().find(|limit| limit.gate == gate)

@@ -80,7 +80,7 @@ fn small_limit(comparison: &Comparison<'_>, family: &Family, member: &Member) ->
         .member_policy(&member.topic)
         .batch_limit(comparison.learned(&member.topic))?;
     let max_bytes = room_bytes(comparison, &own);
-    let largest = policy.largest_batch(&policy.for_topic(&family.main), None);
+    let largest = policy.largest_batch(&policy.without_room(&family.main), None);
     let is_bounded = largest.is_some_and(|bytes| bytes <= max_bytes);
     // Offloading bounds the stored size, and members that receive originals have their own finding.
     let is_offloaded =

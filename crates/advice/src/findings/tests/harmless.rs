@@ -136,7 +136,7 @@ fn a_detected_member_that_shares_its_limit_is_advised_a_declaration_and_no_rule(
 
 #[test]
 fn every_member_that_is_not_enforced_is_advised_no_new_limit() {
-    let facts = cluster(&[("a", MIB), ("a-dlt", 2 * MIB), ("other", 2 * MIB)]);
+    let facts = cluster(&[("a", 2 * MIB), ("a-dlt", 4 * MIB), ("other", 4 * MIB)]);
     let family = |keys: &str| format!("families: {{members: [{{main: a, {keys}}}]}}");
     let own_rule =
         |limits: &str| format!("rules: [{{name: own, topics: [a-dlt], limits: {{{limits}}}}}]");
@@ -179,7 +179,7 @@ fn a_detected_members_own_rule_and_its_limit_at_the_broker_are_still_raised() {
         raised.contains("Set record_bytes: 196608 for a-dlt"),
         "{raised}"
     );
-    let facts = cluster(&[("a", MIB), ("a-dlt", 100_000)]);
+    let facts = cluster(&[("a", 2 * MIB), ("a-dlt", 100_000)]);
     let both = advice(
         FindingRule::FamilyMemberTooSmall,
         "limits: {record_bytes: 128KiB}",

@@ -22,7 +22,7 @@ fn limit(gate: Gate, source: LimitSource, member_limit: Option<MemberLimit>) -> 
         source,
         name,
         headroom_bytes: if is_family { 500_000 } else { 0 },
-        is_shared_with_main: false,
+        is_room: false,
         member_limit,
     }
 }

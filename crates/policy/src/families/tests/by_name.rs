@@ -7,6 +7,7 @@ use sizegate_protocol::vocabulary::Gate;
 use crate::rules::Policy;
 use crate::testing::policy;
 
+const MIB: u64 = 1_048_576;
 const LIMIT: &str = "limits: {record_bytes: 10000}\n";
 const STORE: &str = "claim_check: {store: 'file:///a', keys: [{id: k, secret: '0123456789abcdef0123456789abcdef'}], \
                      fallback: {topic: '{topic}-retry-lost'}}\n";
@@ -81,23 +82,76 @@ fn kafkas_and_sizegates_own_topics_are_not_members_and_get_no_room() {
     for topic in ["orders-dlq", "carts-retry-lost", "__consumer_offsets"] {
         assert_eq!(record_bytes(&policy, topic), Some(10_000), "{topic}");
     }
-    assert_eq!(record_bytes(&policy, "carts-dlq"), Some(11_000));
+    assert_eq!(record_bytes(&policy, "carts-dlq"), Some(MIB + 1_000));
 }
 
 #[test]
 fn observe_mode_reports_the_limit_that_enforcing_would_have() {
     let policy = policy(&format!(
         "mode: observe\n{LIMIT}families: {{headroom: 1000}}\n\
-         rules: [{{name: r, topics: [orders], limits: {{record_bytes: 50000}}}}]"
+         rules: [{{name: r, topics: [orders], limits: {{record_bytes: 5000000}}}}]"
     ));
-    assert_eq!(record_bytes(&policy, "orders-dlq"), Some(51_000));
+    assert_eq!(record_bytes(&policy, "orders-dlq"), Some(5_001_000));
 }
 
 #[test]
-fn a_member_like_name_keeps_its_rules_limit_instead_of_the_top_level_one() {
+fn loosening_a_main_topic_lowers_the_room_only_if_the_largest_number_is_gone() {
+    let room = |rule: &str| {
+        let yaml = format!("{LIMIT}rules: [{{name: r, topics: [scans], {rule}}}]");
+        record_bytes(&policy(&yaml), "scans-dlq").unwrap() - 65_536
+    };
+    for (rule, bytes) in [
+        ("limits: {record_bytes: 512KiB}", MIB),
+        ("limits: {record_bytes: none}", MIB),
+        ("limits: {record_bytes: 3MiB}", 3 * MIB),
+        ("limits: {record_bytes: 3MiB}, action: observe", 3 * MIB),
+        ("limits: {record_bytes: 3MiB}, action: divert", 3 * MIB),
+        (
+            "limits: {record_bytes: 3MiB}, clients: {client_ids: [job]}",
+            3 * MIB,
+        ),
+        ("limits: {value_bytes: 3MiB}", MIB),
+        ("topic_config: {max_message_bytes: {max: 3MiB}}", MIB),
+    ] {
+        assert_eq!(room(rule), bytes, "{rule}");
+    }
+}
+
+#[test]
+fn only_a_rule_of_its_own_requires_a_codec_of_a_member() {
+    let declared = "families: {members: [{main: orders, dead_letter: [orders.failed]}]}";
+    let warning = declared.replace("]}]", "], alignment: warn}]");
+    for (topics, families, topic, has_codecs) in [
+        ("'orders*'", "", "orders", true),
+        ("'orders*'", "", "orders-dlq", false),
+        ("'*'", "", "dlq", false),
+        ("'orders*'", "families: {detect: false}", "orders-dlq", true),
+        ("'*-dlq'", "", "orders-dlq", true),
+        ("'orders*'", "", "orders.failed", true),
+        ("'orders*'", declared, "orders.failed", false),
+        ("'orders*'", &warning, "orders.failed", false),
+        ("'orders.*'", declared, "orders.failed", true),
+    ] {
+        let yaml = format!(
+            "{families}\nrules: [{{name: r, topics: [{topics}], codecs: {{allow: [zstd], above: 1KiB}}}}]"
+        );
+        let codecs = policy(&yaml).for_topic(topic).codecs;
+        assert_eq!(codecs.is_some(), has_codecs, "{topic}\n{yaml}");
+    }
+}
+
+#[test]
+fn declared_members_and_topics_named_like_one_receive_dead_letters() {
     let policy = policy(&format!(
-        "{LIMIT}families: {{headroom: 1000}}\n\
-         rules: [{{name: r, topics: ['logs.*'], limits: {{record_bytes: 4000}}}}]"
+        "{STORE}families: {{members: [{{main: orders, dead_letter: [parked], alignment: warn}}]}}"
     ));
-    assert_eq!(record_bytes(&policy, "logs.error"), Some(5_000));
+    for (topic, expected) in [
+        ("parked", true),
+        ("dlq", true),
+        ("orders", false),
+        ("orders-retry-lost", false),
+        ("sizegate-probe-0000001f-like-orders-dlq", false),
+    ] {
+        assert_eq!(policy.receives_dead_letters(topic), expected, "{topic}");
+    }
 }

@@ -77,6 +77,11 @@ impl Evaluator {
         if is_loop {
             metrics.loops.inc();
         }
+        let is_resent =
+            self.acks().client_waits() && client.resends(error_code, header.records_count);
+        if !is_resent && client.sends_dead_letters(&self.shared.policy.load(), &topic.name) {
+            metrics.dead_letters_refused.inc();
+        }
         metrics.violation(violation.limit.gate, violation.limit.source, Action::Reject);
         let key = self.key_of_record(measured, &violation, batch.bytes);
         let cost = self.count_cost(
@@ -115,10 +120,14 @@ impl Evaluator {
         let topic = &measured.topic;
         let client = batch.client;
         let metrics = topic.refusal_metrics(&self.shared);
-        metrics.observed.inc();
+        let is_inherited = topic.policy.is_inherited(&violation);
+        if is_inherited && also.iter().all(|it| topic.policy.is_inherited(it)) {
+            metrics.exempt.inc();
+        } else {
+            metrics.observed.inc();
+        }
         senders::note_largest(&metrics, measured, client);
         let may_offload = !matches!(measured.attempt.as_deref(), Some(Attempt::Outlives(_)));
-        let is_inherited = topic.policy.is_inherited(&violation);
         let (would_divert, note) = if is_inherited {
             (false, Some(RefusalNote::Exempt))
         } else {

@@ -1,9 +1,9 @@
-//! Tests the headroom for dead letters with the proxy's evaluator, on generated configuration files
+//! Tests the room for dead letters with the proxy's evaluator, on generated configuration files
 //! and topic lists.
 
 mod model;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::json;
@@ -13,14 +13,14 @@ use sizegate_test_support::fixtures::tickets::SECRET;
 use sizegate_test_support::{Part, Random, Record, Topic, batch};
 use tempfile::TempDir;
 
-use self::model::{File, JOB, MAINS, NAMES, Name};
+use self::model::{File, JOB, LIMIT_BYTES, Limits, MIB, NAMES};
 use super::{Confirmation, ConfirmationCache, DryRun, Phase, PredictedVerdict, Shared};
 use super::{PRODUCE_VERSION, predict, progress};
 use crate::testing::{config, shared};
 
 const FILES: u64 = 150;
 /// A size above every generated limit plus the headroom.
-const MAX_BYTES: usize = 30_000;
+const MAX_BYTES: usize = 1_110_000;
 /// Records that consist mostly of a value, a key or a header of the given size.
 const SHAPES: [fn(usize) -> Record; 3] = [
     Record::filled,
@@ -32,7 +32,8 @@ const SHAPES: [fn(usize) -> Record; 3] = [
 enum Verdict {
     Within,
     Observed,
-    Refused,
+    /// The batch is refused at the gate with this key.
+    Refused(&'static str),
     /// The batch is selected for diverting or offloading.
     Rewritten,
 }
@@ -96,10 +97,13 @@ impl Proxy {
                 Phase::Ready => {}
                 phase => panic!("{phase:?}"),
             }
-            match predict(&dry_run.evaluator.evaluated[0].outcome).fate {
+            let predicted = predict(&dry_run.evaluator.evaluated[0].outcome);
+            match predicted.fate {
                 PredictedVerdict::Forwarded => Verdict::Within,
                 PredictedVerdict::Observed => Verdict::Observed,
-                PredictedVerdict::Refused => Verdict::Refused,
+                PredictedVerdict::Refused => {
+                    Verdict::Refused(predicted.over[0].limit.gate.limit_key())
+                }
                 verdict => panic!("{verdict:?}"),
             }
         }
@@ -120,10 +124,29 @@ impl Proxy {
     }
 }
 
+/// Finds the largest records that an ordinary topic accepts. Many files lead to the same limits.
+#[derive(Default)]
+struct Boundaries(BTreeMap<Limits, [usize; 3]>);
+
+impl Boundaries {
+    /// Returns the largest size of each shape that is within these limits, up to [`MAX_BYTES`].
+    fn of(&mut self, proxy: &Proxy, limits: &Limits) -> [usize; 3] {
+        *self.0.entry(limits.clone()).or_insert_with(|| {
+            let rule = json!({"name": "r", "topics": ["*"], "limits": limits});
+            let policy = proxy.compile(&format!("rules: [{rule}]"), &[]).unwrap();
+            let send = &mut proxy.producer(&policy, "ordinary", None);
+            SHAPES.map(|shape| largest_within(send, shape))
+        })
+    }
+}
+
 /// Returns the largest size of this shape that is within every limit.
 fn largest_within(send: &mut impl FnMut(Record) -> Verdict, shape: fn(usize) -> Record) -> usize {
+    if send(shape(MAX_BYTES)) == Verdict::Within {
+        return MAX_BYTES;
+    }
     let mut within = 0;
-    let mut above = MAX_BYTES + 1;
+    let mut above = MAX_BYTES;
     while above - within > 1 {
         let middle = within.midpoint(above);
         if send(shape(middle)) == Verdict::Within {
@@ -135,136 +158,137 @@ fn largest_within(send: &mut impl FnMut(Record) -> Verdict, shape: fn(usize) -> 
     within
 }
 
-/// Adds the longest header with which a record grows by no more than the headroom.
-fn dead_letter(record: &Record, headroom_bytes: usize) -> Record {
-    let max_bytes = record.encode(0).len() + headroom_bytes;
-    let with_header = |bytes| record.clone().header("trace", vec![b't'; bytes]);
-    let mut candidates = (0..headroom_bytes).rev().map(with_header);
-    candidates
-        .find(|it| it.encode(0).len() <= max_bytes)
-        .unwrap()
+/// Returns the largest record that `build` makes from a size up to `max_bytes`, and whose encoding
+/// has at most `record_bytes`.
+fn largest_record(
+    build: impl Fn(usize) -> Record,
+    max_bytes: usize,
+    record_bytes: usize,
+) -> Record {
+    let excess_bytes = build(max_bytes).encode(0).len() - record_bytes;
+    let record = build(max_bytes - excess_bytes);
+    // A length field may have become shorter.
+    assert!((record_bytes - 2..=record_bytes).contains(&record.encode(0).len()));
+    record
 }
 
-/// Returns the exception that applies, if any. The reference lists these cases, in which sizegate
-/// may refuse the dead letter of an accepted record.
-fn exception(
-    file: &File,
-    name: &Name,
-    producer: Option<&str>,
-    writer: Option<&str>,
-) -> Option<&'static str> {
-    if file.is_declared(name.topic) {
-        let rule = file.rule(name.topic, writer);
-        let has_own_rule = rule.is_some_and(|rule| !rule.matches(name.main));
-        return has_own_rule.then_some("a declared member's own rule");
-    }
-    let of_main = file.configured_limits(name.main, producer);
-    let own = file.configured_limits(name.topic, writer);
-    let is_implied = name.possible_mains.contains(&name.main)
-        || of_main
-            .iter()
-            .all(|(key, bytes)| own.get(key) >= Some(bytes));
-    let main_lacks = |(key, bytes): (&&str, &u64)| {
-        let has_larger_default = of_main.get(key).is_some_and(|of_main| of_main > bytes)
-            && file.set_by_rule(name.main, producer, key).is_none();
-        !of_main.contains_key(key) || has_larger_default
-    };
-    if name.ordinary_names.is_empty() || !is_implied {
-        Some("another name")
-    } else if own
-        .keys()
-        .any(|key| file.is_for_dead_letters(name, writer, key))
-    {
-        Some("a limit for dead letters")
-    } else if own.iter().any(main_lacks) {
-        Some("a main topic that lacks the limit")
-    } else if !file.enforces(name.main, producer) {
-        Some("a main topic that observes or offloads")
-    } else if matches!(file.action(name.topic, writer), "divert" | "offload") {
-        Some("a member that diverts or offloads")
-    } else {
-        None
-    }
+/// Adds a header with which a record grows by the headroom.
+fn dead_letter(record: &Record, headroom_bytes: usize) -> Record {
+    let with_header = |bytes| record.clone().header("trace", vec![b't'; bytes]);
+    let record_bytes = record.encode(0).len() + headroom_bytes;
+    largest_record(with_header, headroom_bytes, record_bytes)
+}
+
+fn context(file: &File, topic: &str, client: Option<&str>) -> String {
+    let yaml = file.yaml(true);
+    format!("{topic} from {client:?}, listed {:?}\n{yaml}", file.listed)
+}
+
+/// Returns the client of a file's `turn`th topic, so that both kinds meet every name.
+fn client_for(turn: usize) -> Option<&'static str> {
+    turn.is_multiple_of(2).then_some(JOB)
 }
 
 #[test]
-fn the_dead_letter_of_an_accepted_record_is_not_refused() {
+fn a_topic_with_room_accepts_a_mebibyte_and_the_dead_letter_of_any_record_within_the_file() {
     let proxy = Proxy::new();
-    let mut counts = BTreeMap::<&str, u32>::new();
+    let mut boundaries = Boundaries::default();
+    let mebibytes = SHAPES.map(|shape| largest_record(shape, MIB as usize, MIB as usize));
+    let mut promised = 0;
+    for (seed, (file, policy)) in proxy.files().enumerate() {
+        let mut dead_letters = Vec::new();
+        for (key, bytes) in BTreeSet::from_iter(file.numbers()) {
+            let largest = boundaries.of(&proxy, &Limits::from([(key, bytes)]));
+            // The gate does not measure a part that it lets grow to the maximum.
+            let limited = SHAPES.iter().zip(largest).filter(|it| it.1 < MAX_BYTES);
+            let headroom_bytes = file.headroom_bytes as usize;
+            dead_letters
+                .extend(limited.map(|(shape, n)| (key, dead_letter(&shape(n), headroom_bytes))));
+        }
+        for (position, name) in NAMES.iter().enumerate() {
+            let client = client_for(seed + position);
+            let mut own = file.configured_limits(name.topic, client).into_keys();
+            if !file.has_room(name, client)
+                || own.any(|key| file.is_for_dead_letters(name, client, key))
+            {
+                continue;
+            }
+            promised += 1;
+            let context = context(&file, name.topic, client);
+            let mut write = proxy.producer(&policy, name.topic, client);
+            for record in &mebibytes {
+                assert_eq!(write(record.clone()), Verdict::Within, "{context}");
+            }
+            for (key, record) in &dead_letters {
+                assert_ne!(write(record.clone()), Verdict::Refused(key), "{context}");
+            }
+        }
+    }
+    assert!(promised > 1_000, "{promised}");
+}
+
+#[test]
+fn a_declared_member_without_a_rule_of_its_own_refuses_no_size() {
+    let proxy = Proxy::new();
+    let mut promised = 0;
     for (file, policy) in proxy.files() {
-        // A record that only the job may produce needs a declaration if another client writes its
-        // dead letter.
-        for (producer, writer) in [(None, None), (None, Some(JOB)), (Some(JOB), Some(JOB))] {
-            for main in MAINS {
-                let send = &mut proxy.producer(&policy, main, producer);
-                let largest = SHAPES.map(|shape| shape(largest_within(send, shape)));
-                for name in NAMES.iter().filter(|name| name.main == main) {
-                    if let Some(exception) = exception(&file, name, producer, writer) {
-                        *counts.entry(exception).or_default() += 1;
-                        continue;
-                    }
-                    *counts.entry("promised").or_default() += 1;
-                    let mut write = proxy.producer(&policy, name.topic, writer);
-                    for record in &largest {
-                        let verdict = write(dead_letter(record, file.headroom_bytes as usize));
-                        assert_ne!(
-                            verdict,
-                            Verdict::Refused,
-                            "{} from {writer:?}, listed {:?}\n{}",
-                            name.topic,
-                            file.listed,
-                            file.yaml(true)
-                        );
-                    }
+        for name in NAMES.iter().filter(|name| file.is_declared(name.topic)) {
+            for client in [None, Some(JOB)] {
+                let rule = file.rule(name.topic, client);
+                if rule.is_some_and(|rule| !rule.matches("orders")) {
+                    continue;
+                }
+                promised += 1;
+                let mut write = proxy.producer(&policy, name.topic, client);
+                for shape in SHAPES {
+                    let verdict = write(shape(MAX_BYTES));
+                    let context = context(&file, name.topic, client);
+                    assert!(!matches!(verdict, Verdict::Refused(_)), "{context}");
                 }
             }
         }
     }
-    assert_eq!(counts.len(), 7, "every case occurs: {counts:?}");
-    assert!(counts["promised"] > 1_000, "{counts:?}");
+    assert!(promised > 100, "{promised}");
 }
 
 #[test]
-fn a_dead_letter_topic_gains_exactly_the_documented_headroom_and_no_other_verdict_changes() {
+fn a_topic_with_room_gains_exactly_the_documented_limit_and_no_other_verdict_changes() {
     let proxy = Proxy::new();
+    let mut boundaries = Boundaries::default();
     let mut gains = 0;
-    for (file, policy) in proxy.files() {
+    for (seed, (file, policy)) in proxy.files().enumerate() {
         let without_detection = proxy.compile(&file.yaml(false), &file.listed).unwrap();
-        let names = NAMES.iter().map(|name| (name.topic, Some(name)));
-        for (topic, name) in names.chain(MAINS.map(|main| (main, None))) {
-            for client in [None, Some(JOB)] {
-                let context = format!(
-                    "{topic} from {client:?}, listed {:?}\n{}",
-                    file.listed,
-                    file.yaml(true)
-                );
-                let raised = name.and_then(|name| file.raised_limits(name, client));
-                // The expected verdicts are those of an ordinary topic with the raised limits.
-                let expected_policy = match &raised {
-                    Some(limits) => {
-                        let action = file.action(topic, client);
-                        let rule = json!({"name": "r", "topics": ["*"], "action": action, "limits": limits});
-                        let yaml = format!("families: {{detect: false}}\nrules: [{rule}]");
-                        proxy.compile(&yaml, &[]).expect(&context)
-                    }
-                    None => Arc::clone(&without_detection),
-                };
-                let mut send = proxy.producer(&policy, topic, client);
-                let mut expected = proxy.producer(&expected_policy, topic, client);
-                let mut before = proxy.producer(&without_detection, topic, client);
+        for (position, name) in NAMES.iter().enumerate() {
+            let client = client_for(seed + position);
+            let context = context(&file, name.topic, client);
+            let mut send = proxy.producer(&policy, name.topic, client);
+            let mut without_room = proxy.producer(&without_detection, name.topic, client);
+            if !file.has_room(name, client) {
+                // Any headroom or room would change the verdict just above a limit.
                 for shape in SHAPES {
-                    let limit = largest_within(&mut expected, shape);
-                    for bytes in [limit.saturating_sub(1), limit, limit + 1, MAX_BYTES] {
-                        let verdict = send(shape(bytes));
-                        assert_eq!(verdict, expected(shape(bytes)), "{bytes} for {context}");
-                        let earlier = before(shape(bytes));
-                        if verdict != earlier {
-                            gains += 1;
-                            assert_eq!(verdict, Verdict::Within, "{bytes} for {context}");
-                            assert_ne!(earlier, Verdict::Rewritten, "{bytes} for {context}");
-                        }
+                    for bytes in LIMIT_BYTES.map(|bytes| bytes as usize + 200) {
+                        let expected = without_room(shape(bytes));
+                        assert_eq!(send(shape(bytes)), expected, "{bytes} for {context}");
                     }
                 }
+                continue;
+            }
+            // The expected verdicts are those of an ordinary topic with the raised limits.
+            let largest = boundaries.of(&proxy, &file.raised_limits(name, client));
+            let observes = file.action(name.topic, client) == "observe";
+            for (shape, bytes) in SHAPES.into_iter().zip(largest) {
+                assert_eq!(send(shape(bytes)), Verdict::Within, "{bytes} for {context}");
+                if bytes == MAX_BYTES {
+                    continue;
+                }
+                match send(shape(bytes + 1)) {
+                    Verdict::Observed if observes => {}
+                    Verdict::Refused(_) if !observes => {}
+                    verdict => panic!("{verdict:?} for {bytes} + 1 for {context}"),
+                }
+                let earlier = without_room(shape(bytes));
+                assert_ne!(earlier, Verdict::Rewritten, "{bytes} for {context}");
+                gains += u32::from(earlier != Verdict::Within);
             }
         }
     }

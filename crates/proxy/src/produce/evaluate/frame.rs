@@ -66,7 +66,7 @@ fn violation(request_bytes: u64, limit_bytes: u64) -> Violation {
             source: LimitSource::Broker,
             name: None,
             headroom_bytes: 0,
-            is_shared_with_main: false,
+            is_room: false,
             member_limit: None,
         },
         size: Size::Exact(request_bytes),

@@ -71,7 +71,7 @@ pub(super) fn evaluate_unbuffered(
         source: LimitSource::Rule,
         name: Some(MEMORY_LIMIT.into()),
         headroom_bytes: 0,
-        is_shared_with_main: false,
+        is_room: false,
         member_limit: None,
     };
     Outcome::Over(

@@ -73,6 +73,16 @@ impl Explainer<'_> {
                     None => self.explanation(result.error_code, sent),
                     Some(_) => None,
                 };
+                // INVALID_RECORD has other causes too.
+                let is_for_size = result.error_code != INVALID_RECORD || explanation.is_some();
+                if is_for_size
+                    && !self.client.resends(result.error_code, sent.records)
+                    && self
+                        .client
+                        .sends_dead_letters(&self.shared.policy.load(), &sent.topic.name)
+                {
+                    metrics.dead_letters_refused_by_broker.inc();
+                }
                 let message = explanation.as_ref().or(broker_message.as_ref());
                 self.report_broker_refusal(sent, result.error_code, message);
                 if let Some(text) = explanation {

@@ -415,9 +415,14 @@ fn a_chain_of_families_is_aligned_in_one_go(kafka: &Kafka) {
         "{applied:?}"
     );
     let again = align(kafka, families, &["--apply"]);
+    let (verdict, note) = again.out.split_once("\n\n").unwrap();
     assert_eq!(
-        (again.code, &*again.out),
-        (FINE, "All families are aligned. No changes are needed.\n")
+        (again.code, verdict),
+        (FINE, "All families are aligned. No changes are needed.")
+    );
+    assert!(
+        note.starts_with("not compared") && note.contains("payments-dlt"),
+        "{note}"
     );
     // With `batch_bytes: none`, the broker enforces the batch limit. `align` must not treat that as
     // an unreadable limit.

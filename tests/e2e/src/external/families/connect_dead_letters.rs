@@ -4,12 +4,11 @@
 
 use kafka_protocol::messages::MetadataRequest;
 use sizegate_test_support::guide::Guide;
-use sizegate_test_support::process::{Supervised, new_dir};
 use sizegate_test_support::programs::{Running, properties, worker_properties};
 use sizegate_test_support::stores::Store;
 use sizegate_test_support::{
     Connection, HANG_TIMEOUT, Kafka, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
-    command, eventually, http, ports,
+    command, eventually,
 };
 
 use crate::external::claim::delivery::claim_check;
@@ -37,7 +36,7 @@ impl Pair {
 
 /// Sends random values of these sizes in order, and returns the result of each. The values are not
 /// valid JSON, so Connect treats all of them as dead letters.
-fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> {
+pub(super) fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> {
     let output = Program::java("SendSizes", LATEST_KAFKA)
         .arg("bootstrap", bootstrap)
         .arg("topic", &topic.name)
@@ -50,7 +49,7 @@ fn send(bootstrap: &str, topic: &Topic, values: &str) -> Vec<serde_json::Value> 
 
 /// Starts a Connect worker with one file sink per entry. Each entry has a topic, its dead-letter
 /// topic and extra settings.
-fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
+pub(super) fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
     let mut worker = Program::connect_worker(LATEST_KAFKA);
     let dir = worker.dir().to_path_buf();
     let json = "org.apache.kafka.connect.json.JsonConverter";
@@ -75,7 +74,7 @@ fn start_sinks(bootstrap: &str, sinks: &[(&str, &str, &[&str])]) -> Running {
 }
 
 /// Waits until a dead-letter topic exists and holds `count` records. Fails once Connect drops one.
-fn wait_for_dead_letters(kafka: &Kafka, worker: &Running, dead: &str, count: i64) {
+pub(super) fn wait_for_dead_letters(kafka: &Kafka, worker: &Running, dead: &str, count: i64) {
     eventually(HANG_TIMEOUT, "the dead letters arrive", || {
         let log = std::fs::read_to_string(worker.dir().join("stderr")).unwrap_or_default()
             + &worker.output_tail();
@@ -90,41 +89,6 @@ fn wait_for_dead_letters(kafka: &Kafka, worker: &Running, dead: &str, count: i64
             .any(|t| t.name.as_deref().is_some_and(|n| **n == *dead));
         (exists && kafka.latest_offset(dead, 0) == count).then_some(())
     });
-}
-
-#[test]
-fn the_readmes_quick_start_keeps_the_dead_letter_of_every_record_that_it_accepts() {
-    let kafka = Kafka::shared(LATEST_KAFKA);
-    let block = Guide::read("README.md").block("sizegate run");
-    let line = block.lines().last().unwrap();
-    let line = line.replace("localhost:9092", &kafka.bootstrap());
-    let first_port = ports::free_ports(12);
-    let through = format!("127.0.0.1:{first_port}");
-    let admin = format!("127.0.0.1:{}", first_port + 11);
-    let mut command = command::shell(&format!("exec env {line}"));
-    command.env("SIZEGATE__LISTENER__BIND", &through);
-    command.env("SIZEGATE__ADMIN__BIND", &admin);
-    let sizegate = Supervised::spawn(&command, &new_dir("quick-start"));
-    eventually(HANG_TIMEOUT, "sizegate is ready", || {
-        assert!(sizegate.is_running(), "{}", sizegate.output_tail());
-        matches!(http::get(admin.parse().unwrap(), "/readyz"), Ok((200, _))).then_some(())
-    });
-
-    // Connect creates both dead-letter topics. The second is named after its connector.
-    let mains = ["scans", "faxes"].map(|stem| kafka.topic(stem, 1, &[]));
-    let dead = [
-        format!("{}-dlq", mains[0].name),
-        format!("{}-sink-dlq", mains[1].name),
-    ];
-    let sinks = [0, 1].map(|at| (&*mains[at].name, &*dead[at], &[][..]));
-    let worker = start_sinks(&through, &sinks);
-    for (main, dead) in mains.iter().zip(&dead) {
-        // The record's encoding adds 11 bytes to its value.
-        let sent = send(&through, main, "100,60000,65000,65525,65526");
-        let accepted = Vec::from_iter(sent.iter().map(|line| line["ok"] == true));
-        assert_eq!(accepted, [true, true, true, true, false], "{sent:?}");
-        wait_for_dead_letters(kafka, &worker, dead, 4);
-    }
 }
 
 #[test]

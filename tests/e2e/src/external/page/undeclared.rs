@@ -37,16 +37,28 @@ fn advice_of_page(proxy: &Sizegate) -> String {
 #[test]
 fn the_dead_letter_of_an_older_record_is_stored_after_the_advice_of_check_or_of_the_page() {
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
-    let [main, member] = ["orders", "orders-dlt"].map(|name| kafka.create_topic(name, 1, 1, &[]));
+    // The older record is above the room for dead letters.
+    let larger = [("max.message.bytes", "2000000")];
+    let [main, member] =
+        ["orders", "orders-dlt"].map(|name| kafka.create_topic(name, 1, 1, &larger));
     assert_eq!(
-        send(&kafka.bootstrap(), &main, Record::random(300_000, 1)),
+        send(&kafka.bootstrap(), &main, Record::random(1_300_000, 1)),
         0
     );
     let older = values(&fetch_stored(&kafka.bootstrap(), &main.name, 0, 1 << 20)).remove(0);
     let dead_letter = || Record::value(older.clone()).header("stacktrace", vec![b'x'; 10_000]);
     let check = |yaml: &str| {
         sizegate(
-            &["check", "--cluster", "--output", "json"],
+            &[
+                "check",
+                "--cluster",
+                "--ignore",
+                "override_above_broker",
+                "--ignore",
+                "replica_fetch_below_limit",
+                "--output",
+                "json",
+            ],
             &(cluster(&kafka) + yaml),
         )
     };

@@ -11,6 +11,7 @@ use crate::explain::changes::{Cure, Plan, Target, TopicKey};
 use crate::explain::diagnosis::reader::Fact;
 use crate::explain::diagnosis::table::{MEMORY, Suspect};
 use crate::explain::diagnosis::{By, Cause};
+use crate::explain::preferred;
 use sizegate_policy::libraries::large_values::NOT_SHRINKABLE;
 use sizegate_policy::refusal::EXEMPT_MEMBER;
 
@@ -169,6 +170,7 @@ impl Error<'_> {
                  least as large."
                     .to_owned(),
             ),
+            _ if limit.is_room => (key, preferred::declaration(&self.topic(), &limit)),
             (_, Gate::Batch) => (
                 key,
                 format!(
@@ -181,7 +183,22 @@ impl Error<'_> {
                 format!("The record exceeds {key} in sizegate's configuration."),
             ),
         };
-        ours(setting, &text, cure)
+        match self.decisive_headers_bytes(&limit) {
+            Some(bytes) => {
+                let headers = preferred::fewer_headers(bytes);
+                ours(setting, &format!("{text} {headers}"), cure)
+            }
+            None => ours(setting, &text, cure),
+        }
+    }
+
+    /// Returns the size of the refused record's headers, if it is within the limit without them.
+    fn decisive_headers_bytes(&self, limit: &Limit) -> Option<u64> {
+        let headers_bytes = self.found.number(Field::LargeHeadersBytes)?;
+        let size_bytes = self.found.number(Field::SizeBytes)?;
+        let fits = size_bytes.saturating_sub(headers_bytes) <= limit.value;
+        let includes_headers = limit.gate.grows() && limit.gate != Gate::Headers;
+        (fits && includes_headers).then_some(headers_bytes)
     }
 
     /// Describes a batch that is too large in total although its topic offloads.
@@ -235,8 +252,7 @@ impl Error<'_> {
             source,
             name: name.map(Into::into),
             headroom_bytes: found.number(Field::HeadroomBytes).unwrap_or(0),
-            is_shared_with_main: source == LimitSource::Rule
-                && found.number(Field::HeadroomBytes).is_some(),
+            is_room: source == LimitSource::Rule && found.number(Field::HeadroomBytes).is_some(),
             member_limit: (found.text(Field::MemberLimit) == Some("writer"))
                 .then_some(MemberLimit::Writer)
                 .or(rule.map(|rule| MemberLimit::Rule(rule.into()))),

@@ -117,7 +117,7 @@ fn a_failure_of_the_side_topic_or_of_memory_does_not_loosen_the_rule() {
                 source: LimitSource::Rule,
                 name: Some("small".into()),
                 headroom_bytes: 0,
-                is_shared_with_main: false,
+                is_room: false,
                 member_limit: None,
             },
             size: Size::Exact(2_000_000),

@@ -5,53 +5,52 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use sizegate_test_support::Random;
 
-/// A topic that receives the failed records of `main`.
+/// A topic that receives failed records.
 pub(super) struct Name {
     pub topic: &'static str,
-    pub main: &'static str,
-    /// The main topics that the name implies.
-    pub possible_mains: &'static [&'static str],
     /// Similar names that do not suggest dead letters. The list is empty unless the topic is named
     /// like a member.
-    pub ordinary_names: &'static [&'static str],
+    ordinary_names: &'static [&'static str],
 }
 
-const fn name(
-    topic: &'static str,
-    main: &'static str,
-    possible_mains: &'static [&'static str],
-    ordinary_names: &'static [&'static str],
-) -> Name {
+const fn name(topic: &'static str, ordinary_names: &'static [&'static str]) -> Name {
     Name {
         topic,
-        main,
-        possible_mains,
         ordinary_names,
     }
 }
 
-pub(super) const MAINS: [&str; 2] = ["orders", "shop.cart"];
-#[rustfmt::skip]
-pub(super) const NAMES: [Name; 11] = [
-    name("orders-dlq", "orders", &["orders"], &["orders", "orders-x"]),
-    name("orders.DLT", "orders", &["orders"], &["orders", "orders.x"]),
-    name("ordersDeadLetter", "orders", &["orders"], &["orders", "ordersx"]),
-    name("dlq.orders", "orders", &["orders"], &["orders", "x.orders"]),
+pub(super) const NAMES: [Name; 16] = [
+    name("orders-dlq", &["orders", "orders-x"]),
+    name("orders.DLT", &["orders", "orders.x"]),
+    name("ordersDeadLetter", &["orders", "ordersx"]),
+    name("dlq.orders", &["orders", "x.orders"]),
     name(
         "orders-retry-0-dlt",
-        "orders",
-        &["orders", "orders-0", "orders-retry-0", "orders-0-dlt"],
         &["orders", "orders-0", "orders-x-0-x"],
     ),
-    name("shop.cart-errors", "shop.cart", &["shop.cart"], &["shop.cart", "shop.cart-x"]),
-    name("dead-letter-shop.cart", "shop.cart", &["shop.cart"], &["shop.cart", "x-shop.cart"]),
-    // These are named after their connector.
-    name("shop.sink-dlq", "shop.cart", &["shop.sink"], &["shop.sink", "shop.sink-x"]),
-    name("DeadLetterQueue", "orders", &[], &["x"]),
+    name("shop.cart-errors", &["shop.cart", "shop.cart-x"]),
+    name("shop.cart-dlq.v1", &["shop.cart.v1", "shop.cart-x.v1"]),
+    // These are named after their application, or after nothing.
+    name("dead-letter-topic-archive", &["archive", "x-archive"]),
+    name(
+        "dlq-warehouse-sink",
+        &["warehouse-sink", "x-warehouse-sink"],
+    ),
+    name("shop.sink-dlq", &["shop.sink", "shop.sink-x"]),
+    name("my-connector-errors", &["my-connector", "my-connector-x"]),
+    name("dlq", &["x"]),
     // These are not named like members.
-    name("orders.failed", "orders", &[], &[]),
-    name("dlthub", "orders", &[], &[]),
+    name("orders.failed", &[]),
+    name("dlthub", &[]),
+    name("orders", &[]),
+    name("shop.cart", &[]),
 ];
+
+/// The manual's smallest room for dead letters.
+pub(super) const MIB: u64 = 1_048_576;
+/// The generated limits, on both sides of that room.
+pub(super) const LIMIT_BYTES: [u64; 4] = [4_000, 9_000, 20_000, 1_100_000];
 
 const PATTERNS: [&[&str]; 11] = [
     &["*"],
@@ -127,7 +126,7 @@ fn limits(random: &mut Random) -> Limits {
         } else {
             random.choose(&KEYS)
         };
-        limits.insert(key, random.choose(&[4_000, 9_000, 20_000]));
+        limits.insert(key, random.choose(&LIMIT_BYTES));
     }
     limits
 }
@@ -167,7 +166,7 @@ impl Rule {
 
 impl File {
     pub(super) fn random(random: &mut Random) -> Self {
-        let mut listed = Vec::from_iter(NAMES.iter().map(|name| name.topic).chain(MAINS));
+        let mut listed = Vec::from_iter(NAMES.iter().map(|name| name.topic));
         match random.below(3) {
             0 => listed.clear(),
             1 => listed.retain(|_| random.one_in(2)),
@@ -220,11 +219,6 @@ impl File {
             .map_or("reject", |rule| rule.action)
     }
 
-    /// Returns whether no record above a topic's limits reaches its consumers.
-    pub(super) fn enforces(&self, topic: &str, client: Option<&str>) -> bool {
-        !matches!(self.action(topic, client), "observe" | "offload")
-    }
-
     /// Returns the limits of a topic's rule, with the top-level limit for each key that the rule
     /// omits.
     pub(super) fn configured_limits(&self, topic: &str, client: Option<&str>) -> Limits {
@@ -238,8 +232,11 @@ impl File {
         limits
     }
 
-    pub(super) fn set_by_rule(&self, topic: &str, client: Option<&str>, key: &str) -> Option<u64> {
-        *self.rule(topic, client)?.limits.get(key)?
+    /// Returns every number that the file sets, with its key.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let of_rules = self.rules.iter().flat_map(|rule| &rule.limits);
+        let of_rules = of_rules.filter_map(|(key, bytes)| Some((*key, (*bytes)?)));
+        of_rules.chain(self.limits.clone())
     }
 
     /// Returns whether a topic is a member of the enforcing family.
@@ -260,31 +257,26 @@ impl File {
         })
     }
 
-    /// Returns a topic's limits with the headroom for dead letters, or `None` if it gets no
-    /// headroom.
-    pub(super) fn raised_limits(&self, name: &Name, client: Option<&str>) -> Option<Limits> {
+    /// Returns whether a topic is named like a member, has an action that keeps its records in
+    /// place, and is in no enforcing family.
+    pub(super) fn has_room(&self, name: &Name, client: Option<&str>) -> bool {
         let rewrites = matches!(self.action(name.topic, client), "divert" | "offload");
-        if name.ordinary_names.is_empty() || rewrites || self.is_declared(name.topic) {
-            return None;
-        }
+        !name.ordinary_names.is_empty() && !rewrites && !self.is_declared(name.topic)
+    }
+
+    /// Returns the limits of a topic that has room for dead letters.
+    pub(super) fn raised_limits(&self, name: &Name, client: Option<&str>) -> Limits {
         let mut limits = self.configured_limits(name.topic, client);
         for (key, bytes) in &mut limits {
             if self.is_for_dead_letters(name, client, key) {
                 continue;
             }
-            for main in name.possible_mains {
-                for producer in [client, None] {
-                    if self.enforces(main, producer)
-                        && let Some(of_main) = self.set_by_rule(main, producer, key)
-                    {
-                        *bytes = (*bytes).max(of_main);
-                    }
-                }
-            }
+            let numbers = self.numbers().filter(|(other, _)| other == key);
+            *bytes = numbers.map(|(_, bytes)| bytes).fold(MIB, u64::max);
             if !matches!(*key, "key_bytes" | "value_bytes") {
                 *bytes += self.headroom_bytes;
             }
         }
-        Some(limits)
+        limits
     }
 }

@@ -9,7 +9,7 @@ const RISING: &str = "0+60x70";
 
 /// The series of an installation in which every alert fires. `up` is the only one without the
 /// prefix `sizegate_`.
-const TROUBLE: [(&str, &str, &str); 30] = [
+const TROUBLE: [(&str, &str, &str); 31] = [
     ("up", "", "0x70"),
     ("control_plane_up", "", "0x70"),
     ("limits_age_seconds", "", "999x70"),
@@ -54,6 +54,11 @@ const TROUBLE: [(&str, &str, &str); 30] = [
     (
         "broker_refusals_total",
         r#"topic="t",code="MESSAGE_TOO_LARGE""#,
+        RISING,
+    ),
+    (
+        "dead_letters_refused_total",
+        r#"topic="t",refused_by="broker""#,
         RISING,
     ),
     ("diverted_records_total", r#"topic="t""#, RISING),
