@@ -21,7 +21,7 @@ use super::limits::{Proposal, TopicLimits, WithheldReason};
 pub(crate) struct Memberships {
     mains: BTreeMap<String, BTreeSet<String>>,
     /// The members that the configuration is known to declare.
-    declared: BTreeSet<String>,
+    pub(super) declared: BTreeSet<String>,
     /// The topics that are named like members, but are really main topics.
     misnamed: BTreeSet<String>,
     /// The members that the configuration is known to declare in an enforcing family.

@@ -12,7 +12,7 @@ use super::limits::{Needs, hides_record_limit};
 
 /// The floor of `record_bytes`. It leaves a family's headroom below Kafka's default
 /// `message.max.bytes` and Java's default `max.request.size`.
-const RECORD_FLOOR_BYTES: u64 = 950 << 10;
+pub(super) const RECORD_FLOOR_BYTES: u64 = 950 << 10;
 /// The floor of `uncompressed_bytes`: a full batch of 1 MiB at a compression ratio of 16.
 const UNCOMPRESSED_FLOOR_BYTES: u64 = 16 << 20;
 
@@ -22,8 +22,8 @@ pub(crate) struct CurrentLimits {
     pub action: Action,
     pub record_bytes: Option<u64>,
     pub uncompressed_bytes: Option<u64>,
-    /// Whether the topic's rule is known to list it by name. Such a rule says nothing about the
-    /// limits of new topics.
+    /// Whether the topic is known to have these limits because of its name. They then say nothing
+    /// about the limits of new topics.
     pub is_named: bool,
 }
 

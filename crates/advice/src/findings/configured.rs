@@ -194,6 +194,15 @@ fn unused_rules(comparison: &Comparison<'_>, found: &mut Vec<Finding>) {
         if rule.clients.is_some() {
             continue;
         }
+        // A pattern behind its exceptions still applies to future topics.
+        let is_exception = |topic: &String| {
+            let name = TopicPattern::Exact(topic.clone());
+            let earlier = comparison.policy.rule_for(topic);
+            earlier.is_some_and(|earlier| earlier.topics.contains(&name))
+        };
+        if !rule.topics.iter().all(TopicPattern::is_exact) && matching.iter().all(is_exception) {
+            continue;
+        }
         let mut shadowing: Vec<&str> = matching
             .iter()
             .filter_map(|topic| Some(&*comparison.policy.rule_for(topic)?.name))

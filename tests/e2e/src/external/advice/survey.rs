@@ -25,6 +25,12 @@ fn send(address: &str, topic: &Topic, value_bytes: &[usize]) -> i16 {
     Connection::open(address).produce(9, -1, &[Part::new(topic, batch(records).build())])[0].code
 }
 
+/// Sends a record that fits a topic's default limit, whatever its size.
+fn send_compressed(address: &str, topic: &Topic, value_bytes: usize) -> i16 {
+    let records = batch([Record::filled(value_bytes)]).codec(Codec::Zstd);
+    Connection::open(address).produce(9, -1, &[Part::new(topic, records.build())])[0].code
+}
+
 /// Creates a team's topics, and returns their common prefix.
 fn team<const N: usize>(kafka: &Kafka, suffixes: [&str; N]) -> (String, [Topic; N]) {
     let prefix = kafka.topic("team", 1, &[]).name + ".";

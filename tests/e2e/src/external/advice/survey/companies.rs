@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::Value;
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::random::Random;
 use sizegate_test_support::{
     Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Record, Sizegate, Topic, batch,
 };
 
-use super::{rules, run, send};
+use super::{rules, run, send, send_compressed};
 use crate::external::claim::offload::Folder;
 
 const TEAMS: [&str; 4] = ["ml", "shop", "pay", "misc"];
@@ -115,13 +116,15 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
 
         let (_, printed) = scanned.out.split_once("\nrules:\n").unwrap();
         assert!(printed.contains("\nfamilies:"), "{printed}");
+        assert!(printed.contains(r#"topics: ["ml.blob"]"#), "{printed}");
         assert_eq!(
-            printed.contains(r#"topics: ["ml.blob"]"#),
+            printed.contains(r#"name: "ml-blob""#),
             patterns.contains(&"ml.blob"),
             "{printed}"
         );
         let enforced = format!("{kept}{printed}");
-        let added = Vec::from_iter(findings(kafka, &enforced).difference(&before).cloned());
+        let after = findings(kafka, &enforced);
+        let added = Vec::from_iter(after.difference(&before));
         assert!(added.is_empty(), "seed {seed}: {added:#?}\n{enforced}");
         let enforcing = Sizegate::start(kafka, &enforced);
         let objects = folder.objects().len();
@@ -181,6 +184,62 @@ fn the_printed_rules_add_no_finding_and_refuse_nothing_that_passed() {
             let response = produce(topic, records.build());
             let refusal = format!("limit_bytes={limit_bytes} source=rule");
             assert!(format!("{response:?}").contains(&refusal), "{response:?}");
+        }
+    }
+}
+
+/// Returns the limits that a survey of the whole cluster gives each topic, and its rules.
+fn surveyed_limits(kafka: &Kafka, topics: &[Topic]) -> (Vec<Value>, String) {
+    let scanned = run(kafka, &["scan", "*"], "").out;
+    let suggested = rules(&scanned);
+    let limits = topics.iter().map(|topic| {
+        let matches = |rule: &&Value| {
+            let patterns = rule["topics"].as_array().unwrap();
+            patterns.iter().any(|it| *it == topic.name || it == "*")
+        };
+        suggested.as_array().unwrap().iter().find(matches).unwrap()["limits"].clone()
+    });
+    let printed = &scanned[scanned.find("\nrules:").unwrap()..];
+    (limits.collect(), printed.to_owned())
+}
+
+#[test]
+fn an_outlier_changes_no_other_topics_limit_and_keeps_its_dead_letters() {
+    let seed = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
+    let kafka = &Kafka::start(LATEST_KAFKA, KafkaOptions::default());
+    let random = &mut Random(seed);
+    let create = |name: &str| kafka.create_topic(name, 1, 1, &[]);
+    let queues = ["web.errors", "dlq-warehouse-sink"].map(create);
+    let mut topics = Vec::new();
+    let mut stored = Vec::new();
+    // The company grows, and each outlier stays.
+    for count in [3, 8, 40] {
+        for number in topics.len()..count {
+            let topic = create(&format!("{}.t{number}", random.choose(&TEAMS)));
+            stored.push(random.choose(&[300, 20_000, 150_000, 700_000]));
+            assert_eq!(send(&kafka.bootstrap(), &topic, &stored[number..]), 0);
+            topics.push(topic);
+        }
+        let (mut expected, _) = surveyed_limits(kafka, &topics);
+        let outlier = count - 1;
+        stored[outlier] = random.between(1_000_000, 20_000_000);
+        send_compressed(&kafka.bootstrap(), &topics[outlier], stored[outlier]);
+        let (limits, printed) = surveyed_limits(kafka, &topics);
+        expected[outlier] = limits[outlier].clone();
+        assert_eq!(limits, expected, "seed {seed}{printed}");
+        assert_eq!(limits[0]["record_bytes"], "950KiB", "seed {seed}{printed}");
+        let found = findings(kafka, &printed);
+        assert!(found.is_empty(), "seed {seed}: {found:#?}{printed}");
+
+        let enforcing = Sizegate::start(kafka, &printed);
+        let send = |topic, bytes| send_compressed(&enforcing.bootstrap(), topic, bytes);
+        for (topic, bytes) in topics.iter().zip(&stored) {
+            assert_eq!(send(topic, *bytes), 0, "seed {seed}{printed}");
+        }
+        assert_eq!(send(&topics[0], stored[outlier]), 10, "seed {seed}");
+        for queue in &queues {
+            assert_eq!(send(queue, stored[outlier] + 60_000), 0, "seed {seed}");
+            assert_eq!(send(queue, 40_000_000), 10, "seed {seed}{printed}");
         }
     }
 }

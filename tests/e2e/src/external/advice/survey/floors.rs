@@ -5,7 +5,7 @@ use sizegate_test_support::{
     Connection, Kafka, LATEST_KAFKA, Part, Record, Sizegate, batch, command,
 };
 
-use super::{rules, run, send, team};
+use super::{rules, run, send, send_compressed, team};
 
 /// Returns the two limits of the rule for a name or a pattern.
 fn limits(output: &str, pattern: &str) -> [Value; 2] {
@@ -27,12 +27,18 @@ fn assert_no_advice(output: &str) {
 fn a_record_that_fits_the_floor_with_its_margin_gets_the_floor_and_its_family() {
     let kafka = Kafka::shared(LATEST_KAFKA);
     // A value of 778,229 bytes makes a record of 778,240, which is 950 KiB with the margin.
-    for (value_bytes, expected) in [(300_001, "950KiB"), (778_229, "950KiB"), (778_230, "2MiB")] {
+    for (value_bytes, expected) in [(300_001, "950KiB"), (778_229, "950KiB"), (778_230, "1MiB")] {
         let (prefix, [main, _]) = team(kafka, ["pages", "pages-dlt"]);
         assert_eq!(send(&kafka.bootstrap(), &main, &[value_bytes]), 0);
         let glob = format!("{prefix}*");
         let scanned = run(kafka, &["scan", &glob], "").out;
-        assert_eq!(limits(&scanned, &glob), [expected, "16MiB"], "{scanned}");
+        assert_eq!(limits(&scanned, &glob), ["950KiB", "16MiB"], "{scanned}");
+        let topics = if expected == "950KiB" {
+            &glob
+        } else {
+            &main.name
+        };
+        assert_eq!(limits(&scanned, topics), [expected, "16MiB"], "{scanned}");
         assert_eq!(scanned.contains("\nfamilies:"), expected == "950KiB");
         let comment = format!("record has {} bytes, in {}.", value_bytes + 11, main.name);
         assert!(scanned.contains(&comment), "{scanned}");
@@ -47,7 +53,8 @@ fn a_named_topic_gets_a_tight_limit_that_is_not_redundant() {
     for (sizes, expected) in [
         (&[4_000][..], ["16KiB", "1MiB"]),
         (&[4_000; 100], ["16KiB", "1MiB"]),
-        (&[300_000], ["1MiB", "2MiB"]),
+        (&[300_000], ["512KiB", "1MiB"]),
+        (&[800_000], ["1MiB", "2MiB"]),
     ] {
         let (prefix, [named, other]) = team(kafka, ["named", "other"]);
         for bytes in sizes {
@@ -63,9 +70,82 @@ fn a_named_topic_gets_a_tight_limit_that_is_not_redundant() {
 }
 
 #[test]
+fn a_pattern_gets_more_than_its_floor_only_if_most_of_at_least_three_topics_need_that() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    for (megabytes, expected, exceptions) in [
+        (&[3, 3][..], "950KiB", &["up-to-4MiB"][..]),
+        (&[0, 0, 5], "950KiB", &["up-to-8MiB"]),
+        (&[0, 0, 3, 5], "950KiB", &["up-to-4MiB", "up-to-8MiB"]),
+        (&[0, 3, 3], "4MiB", &[]),
+        (&[3, 3, 20], "4MiB", &["up-to-32MiB"]),
+    ] {
+        let (prefix, [_]) = team(kafka, ["idle"]);
+        for (number, megabytes) in megabytes.iter().enumerate() {
+            let topic = kafka.create_topic(&format!("{prefix}t{number}"), 1, 1, &[]);
+            send_compressed(&kafka.bootstrap(), &topic, megabytes * 1_000_000 + 10);
+        }
+        let glob = format!("{prefix}*");
+        let scanned = run(kafka, &["scan", &glob], "").out;
+        assert_eq!(limits(&scanned, &glob), [expected, "16MiB"], "{scanned}");
+        let rules = rules(&scanned);
+        let names = rules.as_array().unwrap().iter().map(|rule| &rule["name"]);
+        let names = names.filter(|name| name.as_str().unwrap().starts_with("up-to"));
+        assert_eq!(json!(Vec::from_iter(names)), json!(exceptions), "{scanned}");
+    }
+}
+
+#[test]
+fn a_dead_letter_name_is_exempt_only_if_the_room_may_not_hold_its_records() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let (prefix, [orders, errors, fitting, larger]) =
+        team(kafka, ["orders", "errors", "sink-dlq", "archive-dlq"]);
+    let sizegate = Sizegate::start(kafka, "inspection: {decode: always}");
+    for (topic, bytes) in [
+        (&orders, 10),
+        (&errors, 10),
+        (&fitting, 1_000_000),
+        (&larger, 1_200_000),
+    ] {
+        assert_eq!(send_compressed(&sizegate.bootstrap(), topic, bytes), 0);
+    }
+    let glob = format!("{prefix}*");
+    let exempt = |output: &str| {
+        let topics = rules(output)[0]["topics"].to_string();
+        [&errors, &fitting, &larger].map(|topic| topics.contains(&topic.name))
+    };
+    let from = format!("http://{}", sizegate.admin());
+    let arguments = ["suggest", "--from", &from, "--topic", &glob];
+    let suggested = command::sizegate_without_config(&arguments).out;
+    for output in [run(kafka, &["scan", &glob], "").out, suggested] {
+        assert_eq!(exempt(&output), [false, false, true], "{output}");
+        let enforcing = Sizegate::start(kafka, &output[output.find("\nrules:").unwrap()..]);
+        for (topic, bytes, code) in [(&fitting, 1_100_000, 0), (&errors, 1_200_000, 10)] {
+            assert_eq!(send_compressed(&enforcing.bootstrap(), topic, bytes), code);
+        }
+    }
+    let undetected = run(kafka, &["scan", &glob], "families: {detect: false}").out;
+    assert_eq!(exempt(&undetected), [true; 3], "{undetected}");
+
+    // An exception raises the room.
+    send_compressed(&kafka.bootstrap(), &orders, 1_200_000);
+    let raised = run(kafka, &["scan", &glob], "").out;
+    assert_eq!(exempt(&raised), [false; 3], "{raised}");
+
+    // The dead letters of a topic without a limit can have any size.
+    let unbounded = kafka.create_topic(&format!("{prefix}videos"), 1, 1, &[]);
+    send_compressed(&kafka.bootstrap(), &unbounded, 60_000_000);
+    let unlimited = run(kafka, &["scan", &glob], "").out;
+    assert_eq!(exempt(&unlimited), [true; 3], "{unlimited}");
+}
+
+#[test]
 fn no_floor_raises_a_limit_that_is_enforced() {
     let kafka = Kafka::shared(LATEST_KAFKA);
-    let (prefix, [topic, _]) = team(kafka, ["orders", "idle"]);
+    // `tasks-errors` is a main topic, although its name gives it room for dead letters.
+    let (prefix, [topic, ..]) = team(
+        kafka,
+        ["orders", "idle", "tasks-errors", "tasks-errors-dlq"],
+    );
     let glob = format!("{prefix}*");
     let tight = "limits: {record_bytes: 64KiB, uncompressed_bytes: 4MiB}";
     let own = format!("rules: [{{name: own, topics: [{}], {tight}}}]", topic.name);
