@@ -61,7 +61,7 @@ impl Evaluator {
             notes.push(RefusalNote::LaterRecordsFail(collateral));
         } else if collateral > 0 {
             notes.push(RefusalNote::BatchFails(collateral));
-            notes.extend(protection(measured, error_code, client));
+            notes.extend(protection(measured, violation, error_code, client));
         }
         if is_split && client.flushes_early() && java::causes_split(violation, facts) {
             notes.push(RefusalNote::EarlyFlush);
@@ -130,12 +130,18 @@ fn lost_behind(index: u32, records: u32, enforcement: Enforcement) -> u64 {
 
 /// Returns the note on how to keep the records that fail with a batch, unless the refusal says why
 /// the rule's action did not.
-fn protection(measured: &Measured, error_code: i16, client: &ClientInfo) -> Option<RefusalNote> {
+fn protection(
+    measured: &Measured,
+    violation: &Violation,
+    error_code: i16,
+    client: &ClientInfo,
+) -> Option<RefusalNote> {
     let topic = &measured.topic;
     let policy = &measured.topic.policy;
     // `error_code: auto` answers a Java client in this way only if splitting the batch cannot help.
     if (policy.error_code, error_code) == (ErrorCode::Auto, INVALID_RECORD)
         && client.library() == Some(Library::Java)
+        && !java::only_fills_first_records_buffer(violation, &measured.facts)
     {
         return Some(RefusalNote::Unsplittable);
     }

@@ -189,6 +189,22 @@ fn java_4_1s_batch_splitting_loop_is_ended_at_the_second_refusal() {
 }
 
 #[test]
+fn java_is_not_told_to_lower_batch_size_if_only_a_few_bytes_follow_the_oversized_record() {
+    for version in ["3.9.1", LATEST_KAFKA] {
+        let topic = topic("large-followed");
+        let program = Program::java("SendSizes", version)
+            .arg("p.linger.ms", 10_000)
+            .arg("p.batch.size", 16_384);
+        let output = run(program, &topic, "30000,1");
+        assert_eq!(fates(&output, &topic), "--");
+        for (class, text) in failures(&output) {
+            assert_eq!(class, "InvalidRecordException");
+            assert!(!text.contains("set batch.size"), "{text}");
+        }
+    }
+}
+
+#[test]
 fn java_3_9_with_a_limit_above_its_batch_size_loses_only_the_oversized_record() {
     let topic = topic("large-java39");
     let program = Program::java("SendSizes", "3.9.1")
