@@ -36,6 +36,7 @@ need() {
 need_linux() {
   [ "$(uname -s)" = Linux ] && command -v flock >/dev/null 2>&1 && command -v setsid >/dev/null 2>&1 && return 0
   echo "This command needs Linux, with flock and setsid from util-linux. On other systems, run the demo in containers:" >&2
+  echo "  openssl rand -base64 32 > deploy/compose/admin-token" >&2
   echo "  docker compose -f deploy/compose/compose.yaml up --build" >&2
   exit 2
 }

@@ -64,6 +64,7 @@ jobs:
       - run: docker build -t sizegate .
       - name: Run the Compose demo until its producer is refused
         run: |
+          openssl rand -base64 32 > deploy/compose/admin-token
           docker compose up --detach
           timeout 300 sh -c 'until docker compose logs producer | grep "sizegate refused"; do sleep 2; done'
       - if: failure()

@@ -1,10 +1,11 @@
 # A local demo: Kafka behind sizegate, a producer that exceeds the limits, Prometheus and Grafana.
 #
+#   (umask 022 && openssl rand -base64 32 > deploy/compose/admin-token)
 #   docker compose -f deploy/compose/compose.yaml up --build
 #   docker compose -f deploy/compose/compose.yaml logs -f producer     shows the errors that a Java producer receives
 #   docker compose -f deploy/compose/compose.yaml down --volumes
 #
-#   http://localhost:9644   sizegate's status page
+#   http://localhost:9644   sizegate's status page; its password is the token, with any user name
 #   http://localhost:3000   Grafana with four dashboards (no authentication; do not use this setup in production)
 #   http://localhost:9090   Prometheus
 #

@@ -8,6 +8,9 @@ services=(kafka sizegate producer prometheus)
 } >"$work/override.yaml"
 compose() { docker-compose -f deploy/compose/compose.yaml -f "$work/override.yaml" "$@"; }
 
+token_file=deploy/compose/admin-token
+[ -e $token_file ] || (umask 022 && openssl rand -base64 32 >$token_file)
+
 eventually "the engine's API answers" compose ps
 compose up --detach --no-build --pull never "${services[@]}" >"$work/compose.log" 2>&1 &
 up_pid=$!
@@ -31,7 +34,7 @@ grep -m 1 'sizegate refused' "$work/producer.log"
 engine stop -t 0 "$producer" >/dev/null
 proxy=localhost:19092
 expect_refusal || fail "a client on the host was not refused"
-expect_page
+expect_page -H "Authorization: Bearer $(cat $token_file)"
 eventually "Prometheus has scraped sizegate" has_series sizegate_violations_total
 compose down --volumes --timeout 1 >"$work/compose.log" 2>&1 || fail "$(cat "$work/compose.log")"
 echo "compose: its producer and a client on the host are refused, and the page and Prometheus show that."

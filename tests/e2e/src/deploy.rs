@@ -207,7 +207,14 @@ fn every_configuration_in_deploy_and_in_the_guide_is_accepted() {
     ] {
         let dir = new_dir("deploy");
         let file = dir.join("sizegate.yaml");
-        fs::write(&file, &config).unwrap();
+        // The Compose demo mounts its folder, in which the user has created the token.
+        fs::write(dir.join("admin-token"), "a".repeat(44)).unwrap();
+        let token_file = format!("{}/admin-token", dir.display());
+        fs::write(
+            &file,
+            config.replace("/etc/sizegate/admin-token", &token_file),
+        )
+        .unwrap();
         let output = check(&["--config", &file.display().to_string()], &[]);
         assert!(
             output.status.success(),
