@@ -36,7 +36,11 @@ impl Site {
             .block("cluster:")
             .replace("localhost:9092", &kafka.bootstrap());
         let file = dir.join("sizegate.yaml");
-        fs::write(&file, cluster + &guide().block("remedy:") + more_yaml).unwrap();
+        fs::write(
+            &file,
+            cluster + &super::rollout::enforced_rule() + more_yaml,
+        )
+        .unwrap();
         let sizegate = Sizegate::builder(&kafka.bootstrap())
             .file(file.to_str().unwrap())
             .start();

@@ -113,7 +113,7 @@ fn bursts_of_default_producers_raise_no_alert_or_finding_and_no_share_above_a_li
     }
     let store = Store::folder();
     let offloading = Guide::read("docs/claim-check.md").block("name: scans");
-    let yaml = Guide::read("docs/rollout.md").block("remedy:")
+    let yaml = crate::external::advice::rollout::enforced_rule()
         + offloading.strip_prefix("rules:\n").unwrap()
         + &Guide::read("docs/families.md").block("families:")
         + &claim_check(&store.yaml());

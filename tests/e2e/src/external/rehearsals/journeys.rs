@@ -4,7 +4,7 @@ use sizegate_test_support::guide::Guide;
 
 use super::backlog::{Fate, Format, OVERSIZED_RECORDS, Traffic};
 use super::config_file::put_rule;
-use super::pages::rollout::Choices;
+use super::pages::rollout::Limit;
 use super::pages::{
     claim_check, claim_removal, diverting, families, removal, rollout, secured_cluster,
 };
@@ -25,13 +25,8 @@ fn the_main_path_costs_only_the_records_that_its_pages_state() {
         reader.kafka.create_topic(topic, 1, 1, &[]);
     }
     secured_cluster::follow(&mut reader);
-    let choices = Choices {
-        topic: "orders",
-        keeps_other_rules: false,
-        takes_suggestion: false,
-        blocks_direct_access: true,
-    };
-    rollout::follow(&mut reader, choices);
+    rollout::limit_whole_cluster(&mut reader);
+    rollout::tighten(&mut reader, "orders", Limit::Lowered);
     diverting::follow(&mut reader, |reader| {
         reader.applications.add(Traffic {
             // The side topic must not expire a record immediately just because its timestamp is
@@ -66,25 +61,15 @@ fn the_claim_check_costs_no_record_from_the_rollout_to_its_removal() {
         .alter_topic_config(families::DEAD_LETTERS, &month);
     reader.add_at_broker(light(families::DEAD_LETTERS, Format::Avro));
     secured_cluster::follow(&mut reader);
-    let choices = Choices {
-        topic: "orders",
-        keeps_other_rules: true,
-        takes_suggestion: false,
-        blocks_direct_access: false,
-    };
-    rollout::follow(&mut reader, choices);
+    rollout::tighten(&mut reader, "orders", Limit::Lowered);
     claim_check::tutorial(&mut reader);
     claim_check::enable(&mut reader);
     diverting::follow(&mut reader, |reader| {
         reader.add_at_broker(light("logs", Format::Text));
     });
     reader.add_at_broker(rolled_out("payments"));
-    let choices = Choices {
-        topic: "payments",
-        takes_suggestion: true,
-        ..choices
-    };
-    rollout::follow(&mut reader, choices);
+    reader.applications.send_backlogs("with a new topic");
+    rollout::tighten(&mut reader, "payments", Limit::Suggested);
     claim_check::rotate_key(&mut reader);
     claim_removal::follow(&mut reader);
 }

@@ -22,7 +22,7 @@ use super::clients::{Endpoint, Security};
 use super::config_file::find_rule;
 use super::terminal::{self, Terminal};
 
-/// The topic for which the reader never chooses a limit.
+/// The topic that never gets a rule of its own.
 pub const UNMATCHED: &str = "unmatched";
 
 pub struct Reader {
@@ -221,6 +221,10 @@ impl Reader {
 
     pub fn has_rule(&self, name: &str) -> bool {
         find_rule(&self.file, name).is_some()
+    }
+
+    pub fn has_family(&self, main: &str) -> bool {
+        self.file.contains(&format!("main: {main:?}"))
     }
 
     pub fn metrics(&self) -> Metrics {

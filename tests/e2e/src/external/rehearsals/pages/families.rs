@@ -17,7 +17,7 @@ pub fn follow(reader: &mut Reader) {
             assert!(MEMBERS.iter().all(|member| checked.contains(member)), "{checked}");
             // `check` must also accept the largest limit that the guide mentions.
             let (_, largest) = step.text.split_once("`record_bytes` can be up to ").unwrap();
-            let largest = largest.split_once('.').unwrap().0.replace(' ', "");
+            let largest = largest.split_once(" bytes").unwrap().0.replace(',', "");
             let script = format!("sed s/128KiB/{largest}/ sizegate.yaml > largest.yaml\nsizegate check -c largest.yaml --cluster");
             reader.terminal.run(&script, 0);
         }

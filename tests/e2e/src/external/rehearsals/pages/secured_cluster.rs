@@ -8,7 +8,7 @@ pub fn follow(reader: &mut Reader) {
     reader.read(
         &Guide::read("docs/secured-cluster.md"),
         |reader, mut step| match step.title.as_str() {
-            "TLS and SASL" | "Prerequisites" | "Permissions" | "Preventing direct access" => {}
+            "TLS and SASL" | "Prerequisites" | "Permissions" => {}
             "Setting up" => {
                 reader.create_file(&step.take("yaml"));
                 reader.terminal.follow(&mut step, 0);
