@@ -49,6 +49,7 @@ done
 step "commands under quotas and on narrow lines" --test e2e -- --nocapture --ignored --test-threads 6 commands::full_size::
 step "claim check life cycle, seed $SIZEGATE_MODEL_SEED" --test e2e -- --nocapture claim::delivery::lifecycle::
 export -n "${later_variables[@]}"
+run_step "scenarios repeated with other versions and sizes" scripts/test/suite.sh repeated
 run_step "benchmarks in their shortest form" scripts/test/benchmarks.sh
 
 printf '\n== Summary\n'

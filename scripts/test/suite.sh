@@ -3,8 +3,9 @@
 #
 #   fast       every test outside a module named `external`; starts no broker or client
 #   core       those, and the tests in tests/core-tests.txt; also needs Java and Maven
-#   extended   every test that is not in the core suite
-#   all        core and extended
+#   extended   every test that is in neither the core nor the repeated suite
+#   repeated   the tests in tests/repeated-tests.txt
+#   all        core, extended and repeated
 #
 # The output of each test binary and the time of each test are saved in target/test-results/SUITE.
 set -euo pipefail
@@ -17,11 +18,13 @@ need_linux
 
 suite=${1:-}
 case $suite in
-  fast | core | extended | all) shift ;;
-  *) sed -n '2,7s/^# \?//p' "$0" >&2 && exit 64 ;;
+  fast | core | extended | repeated | all) shift ;;
+  *) sed -n '2,8s/^# \?//p' "$0" >&2 && exit 64 ;;
 esac
 core_list=tests/core-tests.txt
+repeated_list=tests/repeated-tests.txt
 exclusive_list=tests/exclusive-tests.txt
+learned_list=tests/learned-limit-tests.txt
 results=${CARGO_TARGET_DIR:-target}/test-results/$suite
 
 # The tests never change the system. A missing toolchain is reported instead of installed.
@@ -50,8 +53,8 @@ all_tests=$(list_tests <<<"$binaries")
 if grep -q external_tests_are_omitted <<<"$all_tests"; then
   echo "A package was built without its external tests. It needs the feature external-tests." >&2 && exit 1
 fi
-for list in $core_list $exclusive_list; do check_names "$list" <<<"$all_tests"; done
-tests=$(list_tests "$@" <<<"$binaries" | select_tests "$suite" $core_list)
+for list in $core_list $repeated_list $exclusive_list $learned_list; do check_names "$list" <<<"$all_tests"; done
+tests=$(list_tests "$@" <<<"$binaries" | select_tests "$suite" $core_list $repeated_list)
 [ -n "$tests" ] || { echo "No test of the $suite suite matches: $*" >&2 && exit 1; }
 rm -rf "$results"
 mkdir -p "$results"
@@ -95,13 +98,13 @@ run_rust_only() (
   export RUST_ONLY_TESTS=1
   forbid "it belongs in a module named external" java javac mvn "${other_tools[@]}"
   # The tests of crates without I/O only compute, so they share one thread per core. The others often wait for timeouts,
-  # and run in three groups of similar duration. With many more threads, tests starve each other and time out.
+  # and run in four groups. With many more threads, tests starve each other and time out.
   local pure='/crates/(advice|config|policy|protocol|telemetry|ticket)'$'\t' proxy='/crates/proxy'$'\t'
   local threads=${RUST_TEST_THREADS:-$((cores * 2))}
   concurrent=$(listed no $exclusive_list <<<"$1")
   matching "$pure" <<<"$concurrent" | run_tests "$results/rust" "${RUST_TEST_THREADS:-$cores}" &
   runs+=($!)
-  for group in "$proxy" "$e2e"; do
+  for group in "$proxy.*/it-" "$proxy.*/sizegate_proxy-" "$e2e"; do
     matching "$group" <<<"$concurrent" | run_tests "$results/rust" "$threads" &
     runs+=($!)
   done
@@ -121,7 +124,7 @@ run_external() (
   local concurrent first journeys='::rehearsals::journeys::' threads=${RUST_TEST_THREADS:-$((external_threads / 4 + 1))}
   # Each step of a browser waits for several processes in turn. Among the other tests' JVMs, it takes minutes or times out.
   local page=$'\t''external::page::' status=0
-  concurrent=$(listed no $exclusive_list <<<"$1" | matching -v "$page")
+  concurrent=$(listed no $exclusive_list <<<"$1" | matching -v "$page" | listed no $learned_list)
   matching "$e2e" <<<"$concurrent" | matching -v $journeys | run_tests "$results/external" "${RUST_TEST_THREADS:-$external_threads}" &
   first=$!
   {
@@ -129,14 +132,16 @@ run_external() (
     matching $journeys <<<"$concurrent" | run_tests "$results/journeys" "$threads" && [ "$others" -eq 0 ]
   } &
   wait_for_all $first $! || status=1
+  # A broker that competes with a dozen others can take longer than the five seconds that sizegate waits for a topic's limit.
+  listed yes $learned_list <<<"$1" | run_tests "$results/learned" "${RUST_TEST_THREADS:-$((cores * 2))}" || status=1
   listed no $exclusive_list <<<"$1" | matching "$page" | run_tests "$results/page" "$threads" || status=1
   run_exclusive "$1" && return $status
 )
 
 status=0
-if [ "$suite" != extended ]; then
+if [[ $suite =~ ^(fast|core|all)$ ]]; then
   echo "Running the tests without brokers and clients"
-  run_rust_only "$(select_tests fast $core_list <<<"$tests")" "$@" || status=1
+  run_rust_only "$(select_tests fast $core_list $repeated_list <<<"$tests")" "$@" || status=1
 fi
 if [ "$suite" != fast ]; then
   echo "Running the tests with real brokers and clients"
@@ -166,10 +171,10 @@ counts=$(awk '/^test result: / { passed += $4; failed += $6 } END { printf "%d p
 if [ $status -eq 0 ]; then verdict=OK; else verdict=FAILED; fi
 printf '\n%s: %s. Building took %d s, and testing %d s.\n' $verdict "$counts" $build_seconds $((SECONDS - build_seconds))
 
-omitted=$(($(wc -l <<<"$all_tests") - $(select_tests "$suite" $core_list <<<"$all_tests" | wc -l)))
+omitted=$(($(wc -l <<<"$all_tests") - $(select_tests "$suite" $core_list $repeated_list <<<"$all_tests" | wc -l)))
 case $suite in
   fast) echo "Not run: $omitted tests with real brokers, clients or other tools. Run them with 'make test-all'." ;;
   core) echo "Not run: $omitted tests of further scenarios, Kafka versions, clients, frameworks, object stores and the browser. Run them with 'make test-all'." ;;
-  extended) echo "Not run: the $omitted tests of 'make test'." ;;
+  extended) echo "Not run: $omitted tests of 'make test' and of $repeated_list. Run them with 'make test-all'." ;;
 esac
 exit $status

@@ -71,12 +71,16 @@ check_names() {
     }' >&2
 }
 
-# select_tests SUITE FILE   reads a test list, and prints the tests of the suite. FILE names the core suite's external tests.
+# select_tests SUITE CORE_FILE REPEATED_FILE   reads a test list, and prints the tests of the suite. The files name the external
+# tests of two suites.
 select_tests() {
-  awk -F '\t' -v suite="$1" -v file="$2" '
-    BEGIN { while ((getline name < file) > 0) listed[name] }
-    { is_fast = $3 !~ /(^|::)external::/; is_core = is_fast || $3 in listed }
-    suite == "all" || suite == "fast" && is_fast || suite == "core" && is_core || suite == "extended" && !is_core'
+  awk -F '\t' -v suite="$1" -v core="$2" -v repeated="$3" '
+    BEGIN {
+      while ((getline name < core) > 0) listed[name] = "core"
+      while ((getline name < repeated) > 0) listed[name] = "repeated"
+    }
+    { own = $3 !~ /(^|::)external::/ ? "fast" : $3 in listed ? listed[$3] : "extended" }
+    suite == own || suite == "all" || suite == "core" && own == "fast"'
 }
 
 # listed yes|no FILE   reads a test list, and prints the tests that FILE names, or those that it does not name.
