@@ -36,7 +36,9 @@ module() { go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p'; }
 install_tools() {
   need_go
   need_python
-  python3 -c 'import yaml' 2>/dev/null || install_packages python3-yaml
+  # Debian's python3-yaml is not visible to the Python release that the project requires.
+  python3 -m pip install --quiet --disable-pip-version-check --root-user-action ignore --target "$work/python" pyyaml
+  export PYTHONPATH=$work/python
   need_api_server
 }
 
