@@ -302,10 +302,8 @@ fn yaml(values: &[(&Target, u64)]) -> String {
             .map(|(depth, key)| format!("{}{key}:", "  ".repeat(depth)))
             .collect();
         let value = match target {
-            Target::Rule(_, key) | Target::RuleFor(_, key) => match key {
-                RuleKey::Limit(Gate::Ratio) => value.to_string(),
-                _ => size_text(*value),
-            },
+            Target::Rule(_, RuleKey::Limit(Gate::Ratio))
+            | Target::RuleFor(_, RuleKey::Limit(Gate::Ratio)) => value.to_string(),
             _ => size_text(*value),
         };
         lines.push(format!("{} {value}", keys.join("\n")));
