@@ -92,12 +92,18 @@ impl ConcurrencyLimit {
         self.state.lock().is_down
     }
 
+    /// Returns the end of the latest pause that the peer has asked for, or the time of the limit's
+    /// creation.
+    pub fn resumes_at(&self) -> Instant {
+        self.state.lock().resumes_at
+    }
+
     /// Waits until a request of this size may be sent.
     pub async fn acquire(&self, amount: u64) -> Permit<'_> {
         let _turn = self.turn.lock().await;
         loop {
             let released = self.released.notified();
-            let resumes_at = self.state.lock().resumes_at;
+            let resumes_at = self.resumes_at();
             if resumes_at > Instant::now() {
                 sleep_until(resumes_at).await;
             } else if let Some(permit) = self.admit(amount.max(self.bounds.smallest)) {

@@ -3,6 +3,8 @@
 //! Source: `org.apache.kafka.common.protocol.Errors` in kafka-clients 4.4.0. This module depends on
 //! no other.
 
+/// The broker has failed with an exception that has no code of its own.
+pub const UNKNOWN_SERVER_ERROR: i16 = -1;
 /// The offset is before the start or after the end of the log.
 pub const OFFSET_OUT_OF_RANGE: i16 = 1;
 /// The broker does not know the topic or partition. Retriable.

@@ -1,14 +1,15 @@
 //! Reads every record of some topics, for the commands that search for the references to objects.
 
 use std::cell::RefCell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use memchr::memmem::Finder;
-use sizegate_cluster::{Cluster, ReadError, Readers, concurrently};
+use sizegate_cluster::{Cluster, PartitionRange, ReadError, Readers, TopicReader, concurrently};
 use sizegate_protocol::batch::RecordParts;
 use sizegate_protocol::count::Count as _;
 use sizegate_ticket::{OpenBatch, Ticket};
+use tokio::time::Instant;
 
 use super::progress::ProgressLine;
 use super::tickets::MAX_DECODED_BATCH_BYTES;
@@ -96,13 +97,14 @@ async fn scan_topic(
             "the bootstrap servers belong to two clusters, {cluster_id} and {other}"
         )));
     }
-    reader.await_replication(&partitions).await?;
-    let mut ranges = reader.ranges(&partitions).await?;
+    let log_ends = reader.await_replication(&partitions).await?;
+    require_ends(topic, &partitions, log_ends)?;
+    let mut ranges = known_ranges(&mut reader, topic, &partitions).await?;
     if ranges.iter().any(|range| !range.offsets.is_empty()) {
         let read_at = Instant::now();
         reader.take_turn().await;
         if read_at.elapsed() > MAX_RANGE_AGE {
-            ranges = reader.ranges(&partitions).await?;
+            ranges = known_ranges(&mut reader, topic, &partitions).await?;
         }
     }
     let mut scan = reader.scan(ranges, MAX_DECODED_BATCH_BYTES);
@@ -120,6 +122,32 @@ async fn scan_topic(
         progress.borrow_mut().update(|| scan.batches.progress());
     }
     Ok(unreadable_batches)
+}
+
+/// Returns the partitions' ranges, whose ends are all known.
+async fn known_ranges(
+    reader: &mut TopicReader,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<Vec<PartitionRange>, ReadError> {
+    let ranges = reader.ranges(partitions).await?;
+    require_ends(topic, partitions, ranges.iter().map(|it| it.offsets.end))?;
+    Ok(ranges)
+}
+
+/// Fails if a partition's end is negative. It is then unknown, and must not pass for an empty log.
+fn require_ends(
+    topic: &str,
+    partitions: &[i32],
+    ends: impl IntoIterator<Item = i64>,
+) -> Result<(), ReadError> {
+    match partitions.iter().zip(ends).find(|(_, end)| *end < 0) {
+        Some((partition, _)) => Err(ReadError::Stuck {
+            place: format!("{topic}-{partition}"),
+            why: "the broker reports no end offset".to_owned(),
+        }),
+        None => Ok(()),
+    }
 }
 
 fn visit_batch(

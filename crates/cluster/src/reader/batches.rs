@@ -80,8 +80,9 @@ impl Outcome {
     fn describe_idle(&self, end: i64) -> String {
         match self {
             Self::InRange => format!(
-                "the broker returned no data, although the log had records up to offset {end}. Redpanda does that if \
-                 compaction has removed the last record of an idle partition. Write a record to the partition, and try again"
+                "the broker returned no data, although the log had records up to offset {end}. With tiered storage, raise the \
+                 brokers' remote.fetch.max.wait.ms, or their quota remote.log.manager.fetch.max.bytes.per.second. On Redpanda, \
+                 compaction may have removed the last record of an idle partition: write a record to it, and try again"
             ),
             Self::Throttled => format!(
                 "the broker returned no data and throttled the request. Raise the quota consumer_byte_rate of sizegate's user, \
@@ -125,12 +126,20 @@ impl Batches<'_> {
             }
             let Range { start, end } = cursor.offsets;
             let position = (cursor.partition, start);
-            if let Some((_, Outcome::Throttled)) = answered {
-                // The other readers use the same quota, so their progress also resets the timeout.
+            if start < end {
+                // The wait for a turn is not idle time.
+                self.reader.take_turn().await;
+            }
+            if let Some((_, Outcome::InRange | Outcome::Throttled)) = answered {
+                // The other readers use the same quotas, so their records also reset the timeout.
+                // Kafka reports no throttle time for its quota on remote reads.
                 idle_since = idle_since.max(self.reader.readers.latest_records().at);
             }
             match answered.take().filter(|(asked, _)| *asked == position) {
-                None => idle_since = Instant::now(),
+                None => {
+                    idle_since = Instant::now();
+                    self.reader.waiting_since = idle_since;
+                }
                 Some((_, answer)) if idle_since.elapsed() >= self.reader.stall_timeout => {
                     return Err(ReadError::Stuck {
                         place: self.reader.place(cursor.partition, Some(start)),
@@ -171,7 +180,6 @@ impl Batches<'_> {
 
     /// Fetches the current partition from `offset`, and retries transient failures.
     async fn fetch(&mut self, partition: i32, offset: i64) -> Result<Outcome, ReadError> {
-        self.reader.take_turn().await;
         let mut retries = Retries::start();
         loop {
             self.large_batch = None;
@@ -199,8 +207,11 @@ impl Batches<'_> {
                     self.skip_to_log_start(partition).await?;
                     return Ok(Outcome::OutOfRange);
                 }
-                // The oversized batch may belong to a later partition, so retry without those.
-                AttemptError::Call(it) if it.error.is_too_long() && self.is_reading_ahead() => {
+                // A lasting failure may be that of a later partition, so retry without those.
+                AttemptError::Call(it)
+                    if (!it.error.is_transient() || retries.failing_since.is_some())
+                        && self.is_reading_ahead() =>
+                {
                     self.stop_reading_ahead();
                 }
                 error => {
@@ -334,7 +345,8 @@ impl Batches<'_> {
         let fetches = reader.readers.fetches(reader.address(fetch.leader)?);
         let question = self.question(fetch, sizes);
         let is_current = question.is_current;
-        let mut answer = fetches.ask(question).await.map_err(AttemptError::Call)?;
+        let answer = fetches.ask(question, reader.waiting_since).await;
+        let mut answer = answer.map_err(AttemptError::Call)?;
         // Holding the permit for a later partition would block the current one's large batch.
         if !is_current && answer.large_batch.is_some() {
             answer.large_batch = None;

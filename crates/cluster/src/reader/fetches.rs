@@ -186,6 +186,9 @@ impl Service for Fetches {
         for question in questions {
             let partitions = question.partitions.iter().map(|it| it.partition);
             let mut fetched = response.topic(&question.topic, partitions);
+            if fetched.records_bytes() > 0 {
+                self.links.progress.note();
+            }
             let is_bulk = fetched.records_bytes() > response.bytes / 2;
             if !is_bulk && questions.len() > 1 {
                 // A small part must not keep the whole response in memory.

@@ -81,6 +81,7 @@ impl Service for Leaders {
     type Group = LeadersGroup;
 
     const MAX_IN_FLIGHT: usize = 1;
+    const HAS_DEADLINE: bool = false;
 
     fn join(&self, group: &mut LeadersGroup, question: &LeadersQuestion) -> bool {
         if group.topics >= TOPICS_PER_REQUEST {

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use sizegate_config::HostPort;
 use sizegate_net::{ConcurrencyBounds, ConcurrencyLimit, deadline_in};
 
+use super::progress::Progress;
 use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::control_plane::ControlPlane;
@@ -25,10 +26,11 @@ pub(super) const CONCURRENCY_BOUNDS: ConcurrencyBounds = ConcurrencyBounds {
 /// The maximum number of unused connections that stay open, to all brokers together.
 const MAX_IDLE_LINKS: usize = 128;
 
-/// The pool of connections to the brokers, and the concurrency limit for all requests to them.
+/// The pool of connections to the brokers, and the state that all requests to them share.
 pub(super) struct Links {
     pub(super) control_plane: Arc<ControlPlane>,
     pub(super) concurrency: ConcurrencyLimit,
+    pub(super) progress: Progress,
     /// The unused links, least recently used first.
     idle: Mutex<VecDeque<Link>>,
 }
@@ -54,6 +56,7 @@ impl Links {
         Self {
             control_plane,
             concurrency: ConcurrencyLimit::new(CONCURRENCY_BOUNDS),
+            progress: Progress::new(),
             idle: Mutex::default(),
         }
     }

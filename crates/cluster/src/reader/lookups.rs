@@ -27,17 +27,32 @@ use crate::timeouts::REQUEST_TIMEOUT;
 const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
 /// The maximum number of partitions in one request. With the names of their topics, the request and
 /// its response stay below 400 kB.
-pub(super) const MAX_PARTITIONS: usize = 10_000;
+const MAX_PARTITIONS: usize = 10_000;
+/// The maximum number of partitions in a request for lookups by time. With tiered storage, each is
+/// a task in a broker's queue of 100 (`remote.log.reader.max.pending.tasks`).
+const MAX_PARTITIONS_BY_TIME: usize = 64;
 
 /// A kind of lookup. Only questions of one kind share a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
     /// ListOffsets as a consumer.
     Consumer,
+    /// ListOffsets as a consumer, with lookups by time.
+    ByTime,
     /// ListOffsets as the debugging replica.
     Replica,
     /// OffsetForLeaderEpoch for the leader's current epoch, whose end offset is the log's end.
     EpochEnd,
+}
+
+impl Method {
+    /// Returns the maximum number of partitions in one request.
+    pub(super) const fn max_partitions(self) -> usize {
+        match self {
+            Self::ByTime => MAX_PARTITIONS_BY_TIME,
+            Self::Consumer | Self::Replica | Self::EpochEnd => MAX_PARTITIONS,
+        }
+    }
 }
 
 /// The argument of one partition's lookup.
@@ -84,7 +99,8 @@ impl Service for Lookups {
             let mut asked = question.partitions.iter();
             asked.any(|(partition, wanted)| known.get(partition).is_some_and(|it| it != wanted))
         });
-        let is_full = partitions > MAX_PARTITIONS || group.topics.len() >= TOPICS_PER_REQUEST;
+        let is_full = partitions > question.method.max_partitions()
+            || group.topics.len() >= TOPICS_PER_REQUEST;
         if let Some(method) = group.method
             && (method != question.method || conflicts || is_full)
         {
@@ -108,10 +124,15 @@ impl Service for Lookups {
         questions: &[LookupQuestion],
     ) -> Result<Answers<Vec<Found>>, CallError> {
         let found = match group.method {
-            None | Some(Method::Consumer) => list_offsets(link, group, CONSUMER).await?,
+            None | Some(Method::Consumer | Method::ByTime) => {
+                list_offsets(link, group, CONSUMER).await?
+            }
             Some(Method::Replica) => list_offsets(link, group, DEBUGGING_REPLICA).await?,
             Some(Method::EpochEnd) => epoch_ends(link, group).await?,
         };
+        if found.values().any(Result::is_ok) {
+            self.links.progress.note();
+        }
         let each = questions.iter().map(|question| {
             let answers = question.partitions.iter().map(|(partition, _)| {
                 let answer = found.get(&(question.topic.clone(), *partition));

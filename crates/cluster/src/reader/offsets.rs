@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use sizegate_protocol::batch::BatchHeader;
 use tokio::time::{Instant, sleep};
 
-use super::lookups::{LookupQuestion, MAX_PARTITIONS, Method, Wanted};
+use super::lookups::{LookupQuestion, Method, Wanted};
 use super::{AttemptError, INITIAL_BACKOFF, ReadError, Retries, TopicReader};
 use crate::client::responses::AUTHORIZATION_ERRORS;
 
@@ -67,7 +67,13 @@ impl TopicReader {
     /// # Errors
     /// See [`ReadError`].
     pub async fn offsets(&mut self, wanted: &[(i32, Position)]) -> Result<Vec<i64>, ReadError> {
-        self.look_up(Method::Consumer, wanted).await
+        let is_by_time = wanted.iter().any(|(_, at)| matches!(at, Position::Time(_)));
+        let method = if is_by_time {
+            Method::ByTime
+        } else {
+            Method::Consumer
+        };
+        self.look_up(method, wanted).await
     }
 
     /// Returns the offset of a position in one partition.
@@ -128,11 +134,11 @@ impl TopicReader {
     }
 
     /// Waits until consumers can read every record that the partitions' leaders have now. With
-    /// `acks=1`, a record is acknowledged before that.
+    /// `acks=1`, a record is acknowledged before that. Returns the end of each leader's log.
     ///
     /// # Errors
     /// A high watermark does not advance, or see [`ReadError`].
-    pub async fn await_replication(&mut self, partitions: &[i32]) -> Result<(), ReadError> {
+    pub async fn await_replication(&mut self, partitions: &[i32]) -> Result<Vec<i64>, ReadError> {
         let wanted = each_at(partitions, Position::End);
         let log_ends = self.look_up(Method::Replica, &wanted).await?;
         let started = Instant::now();
@@ -141,7 +147,7 @@ impl TopicReader {
             let mut all = partitions.iter().zip(ends).zip(&log_ends);
             let Some(((partition, end), log_end)) = all.find(|((_, end), log_end)| end < log_end)
             else {
-                return Ok(());
+                return Ok(log_ends);
             };
             if started.elapsed() >= REPLICATION_TIMEOUT {
                 return Err(ReadError::Stuck {
@@ -163,6 +169,7 @@ impl TopicReader {
         mut method: Method,
         wanted: &[(i32, Position)],
     ) -> Result<Vec<i64>, ReadError> {
+        self.waiting_since = Instant::now();
         let mut found = HashMap::new();
         let mut retries = Retries::start();
         loop {
@@ -175,7 +182,7 @@ impl TopicReader {
             }
             let mut asked = Vec::new();
             for (leader, wanted) in &by_leader {
-                for page in wanted.chunks(MAX_PARTITIONS) {
+                for page in wanted.chunks(method.max_partitions()) {
                     asked.push(self.ask(*leader, method, page));
                 }
             }
@@ -184,6 +191,8 @@ impl TopicReader {
                 match answer {
                     Ok(offset) => {
                         found.insert(partition, offset);
+                        // The rest may only need more rounds, as behind a full queue.
+                        retries = Retries::start();
                     }
                     Err(error) => {
                         failures.insert(partition, error);
@@ -229,7 +238,8 @@ impl TopicReader {
         };
         let answers = async {
             let lookups = self.readers.lookups(self.address(leader)?);
-            lookups.ask(question).await.map_err(AttemptError::Call)
+            let answer = lookups.ask(question, self.waiting_since).await;
+            answer.map_err(AttemptError::Call)
         };
         let partitions = wanted.iter().map(|(partition, _)| *partition);
         match answers.await {

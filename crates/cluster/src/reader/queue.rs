@@ -5,8 +5,9 @@
 //!
 //! Invariants:
 //! * An answer comes from a request that was sent after its question was asked. Nothing is cached.
-//! * A failure is conclusive only if it cannot have been caused by other questions, other requests
-//!   or a stale connection.
+//! * A failure is conclusive only if it cannot have been caused by other questions or other
+//!   requests, or if nothing has progressed for minutes. For a service without a deadline, a stale
+//!   connection must not be its cause either.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,6 +38,10 @@ pub(super) trait Service: Send + Sync + 'static {
 
     /// The maximum number of requests in flight, each of which has a connection.
     const MAX_IN_FLIGHT: usize;
+    /// Whether readers retry even a conclusive failure until a deadline. Such retries cover a stale
+    /// connection. They could not wait for a failure on a new one, because other requests keep
+    /// leaving idle connections.
+    const HAS_DEADLINE: bool = true;
 
     /// Adds a question to a group if it fits. Any question fits into an empty group.
     fn join(&self, group: &mut Self::Group, question: &Self::Question) -> bool;
@@ -95,6 +100,7 @@ struct Entry<S: Service> {
     question: S::Question,
     reply: Reply<S>,
     asked_at: Instant,
+    waiting_since: Instant,
 }
 
 /// The questions for one service. A task sends them until the queue is dropped.
@@ -123,14 +129,19 @@ impl<S: Service> Queue<S> {
     }
 
     /// Waits for the answer to a question. Dropping the future withdraws a question that has not
-    /// been sent.
-    pub(super) async fn ask(&self, question: S::Question) -> Result<S::Answer, Failure> {
+    /// been sent. `waiting_since` is the time of the reader's first attempt.
+    pub(super) async fn ask(
+        &self,
+        question: S::Question,
+        waiting_since: Instant,
+    ) -> Result<S::Answer, Failure> {
         let (reply, answer) = oneshot::channel();
         // If the task has ended, this drops `reply`.
         let _ = self.entries.send(Entry {
             question,
             reply,
             asked_at: Instant::now(),
+            waiting_since,
         });
         answer.await.unwrap_or_else(|_| {
             let error = std::io::Error::other("the request was not sent");
@@ -224,12 +235,20 @@ impl<S: Service> Sender<S> {
 
     async fn send(&self, group: S::Group, entries: Vec<Entry<S>>) {
         let last_asked_at = entries.iter().map(|entry| entry.asked_at).max();
+        let waiting_since = entries.iter().map(|entry| entry.waiting_since).max();
         let parts = entries.into_iter().map(|it| (it.question, it.reply));
         let (questions, replies): (Vec<_>, Vec<_>) = parts.unzip();
         let concurrency = &self.links.concurrency;
         let permit = concurrency.acquire(S::fetch_bytes(&group).into()).await;
         if replies.iter().all(oneshot::Sender::is_closed) {
             return;
+        }
+        if let Some(error) = waiting_since.and_then(|since| self.links.progress.stall(since)) {
+            let failure = Failure {
+                error: Arc::new(error),
+                is_conclusive: true,
+            };
+            return fail_all(replies, &failure);
         }
         // Otherwise, each waiting group would wait for a dead broker in turn.
         let unreachable = self.unreachable.lock().clone();
@@ -263,6 +282,7 @@ impl<S: Service> Sender<S> {
                 }
             },
         };
+        self.links.progress.note_failure(&failure.error);
         fail_all(replies, &failure);
     }
 
@@ -280,13 +300,15 @@ impl<S: Service> Sender<S> {
         }
     }
 
-    /// Rules out one possible cause of a failed request before its retry: a stale connection, or
-    /// the other questions in its group. Returns whether neither can be the cause, so that each
-    /// question would also have failed alone.
+    /// Rules out the possible causes of a failed request before its retry: a stale connection, and
+    /// the other questions in its group. Returns whether each question would also have failed
+    /// alone.
     fn isolate_failure(&self, taken: &TakenLink, error: &CallError, questions: usize) -> bool {
         if taken.is_reused && error.is_transient() {
             self.links.close_idle(taken.link.peer());
-            return false;
+            if !S::HAS_DEADLINE {
+                return false;
+            }
         }
         let mut state = self.state.lock();
         let is_timeout = matches!(error, CallError::Timeout { .. });
@@ -372,12 +394,12 @@ mod tests {
             };
             let links = Links::new(control_plane());
             let queue = Queue::start(service, Arc::new(links));
-            let answers = join_all((0..40).map(|_| queue.ask(()))).await;
+            let answers = join_all((0..40).map(|_| queue.ask((), Instant::now()))).await;
             assert!(answers.iter().all(Result::is_err));
             assert_eq!(attempts.load(Ordering::Relaxed), expected);
 
             tokio::time::sleep(Duration::from_millis(1)).await;
-            assert!(queue.ask(()).await.is_err());
+            assert!(queue.ask((), Instant::now()).await.is_err());
             assert_eq!(attempts.load(Ordering::Relaxed), expected + 1);
         }
     }

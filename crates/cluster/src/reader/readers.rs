@@ -127,6 +127,16 @@ impl Readers {
         share.unwrap_or(0).max(CONCURRENCY_BOUNDS.smallest) as u32
     }
 
+    /// Returns the end of the latest pause that a quota has imposed.
+    pub(super) fn resumes_at(&self) -> Instant {
+        self.0.links.concurrency.resumes_at()
+    }
+
+    /// Returns whether a reader that has waited since this time must give up.
+    pub(super) fn is_stalled(&self, waiting_since: Instant) -> bool {
+        self.0.links.progress.stall(waiting_since).is_some()
+    }
+
     pub(super) fn latest_records(&self) -> LatestRecords {
         *self.0.latest.lock()
     }
