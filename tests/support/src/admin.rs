@@ -46,6 +46,9 @@ const BROKER: i8 = 4;
 /// The special replica ids of `ListOffsetsRequest`.
 const CONSUMER: BrokerId = BrokerId(-1);
 const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
+/// The timestamps with which ListOffsets asks for the end, and for the first local offset.
+const LATEST: i64 = -1;
+const EARLIEST_LOCAL: i64 = -4;
 
 /// Returns the cluster's metadata, limited to these topics.
 pub fn metadata(connection: &mut Connection, topics: &[&str]) -> MetadataResponse {
@@ -144,23 +147,34 @@ fn open_any(bootstrap: &str) -> Option<Connection> {
 
 /// Returns the offset that the partition's next record will get.
 pub fn latest_offset(address: &str, topic: &str, partition: i32) -> i64 {
-    end_offset(address, topic, partition, CONSUMER)
+    list_offset(address, topic, partition, CONSUMER, LATEST)
 }
 
 /// Returns the end of the leader's log, which includes the records that the followers lack.
 pub fn log_end_offset(address: &str, topic: &str, partition: i32) -> i64 {
-    end_offset(address, topic, partition, DEBUGGING_REPLICA)
+    list_offset(address, topic, partition, DEBUGGING_REPLICA, LATEST)
 }
 
-fn end_offset(address: &str, topic: &str, partition: i32, replica_id: BrokerId) -> i64 {
+/// Returns the first offset that is on the leader's disk. Earlier ones are in tiered storage.
+pub fn local_start_offset(address: &str, topic: &str, partition: i32) -> i64 {
+    list_offset(address, topic, partition, CONSUMER, EARLIEST_LOCAL)
+}
+
+fn list_offset(
+    address: &str,
+    topic: &str,
+    partition: i32,
+    replica_id: BrokerId,
+    timestamp: i64,
+) -> i64 {
     eventually(
         HANG_TIMEOUT,
-        &format!("the latest offset of {topic}-{partition}"),
+        &format!("an offset of {topic}-{partition}"),
         || {
             let leader = leader(address, topic, partition);
             let part = ListOffsetsPartition::default()
                 .with_partition_index(partition)
-                .with_timestamp(-1);
+                .with_timestamp(timestamp);
             let entry = ListOffsetsTopic::default()
                 .with_name(TopicName(text(topic)))
                 .with_partitions(vec![part]);
@@ -169,7 +183,9 @@ fn end_offset(address: &str, topic: &str, partition: i32, replica_id: BrokerId) 
                 .with_topics(vec![entry]);
             // Retry if the connection fails, because Metadata may name a leader that was just
             // killed.
-            let response = Connection::try_open(leader.as_str()).ok()?.ask(&request, 7);
+            let version = if timestamp == EARLIEST_LOCAL { 8 } else { 7 };
+            let mut connection = Connection::try_open(leader.as_str()).ok()?;
+            let response = connection.ask(&request, version);
             let part = &response.topics[0].partitions[0];
             (part.error_code == 0).then_some(part.offset)
         },

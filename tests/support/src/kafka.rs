@@ -3,6 +3,7 @@
 
 mod config;
 mod host;
+mod tiered;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -16,6 +17,7 @@ use base64::Engine;
 pub use config::KafkaOptions;
 use host::HostedNode;
 pub(crate) use host::oauth_server_address;
+pub use tiered::TieredKafka;
 
 use super::certs::Certs;
 use super::client::{Connection, Topic};
@@ -249,6 +251,21 @@ impl Kafka {
     pub fn log(&self, id: i32) -> String {
         assert!(self.options.apart.contains(&id), "{NO_OWN_PROCESS}");
         fs::read_to_string(self.find(id).dir.join("stdout")).unwrap_or_default()
+    }
+
+    /// Cuts the last byte off a partition's first segment while its node runs. The node then closes
+    /// the connection in the middle of each response with the last batch.
+    pub fn truncate_segment(&self, id: i32, topic: &str, partition: i32) {
+        // A node that fails to read its disk can halt its JVM.
+        assert!(self.options.apart.contains(&id), "{NO_OWN_PROCESS}");
+        let name = format!("data/{topic}-{partition}/{:020}.log", 0);
+        let segment = fs::File::options()
+            .write(true)
+            .open(self.find(id).dir.join(name));
+        let segment = segment.unwrap();
+        segment
+            .set_len(segment.metadata().unwrap().len() - 1)
+            .unwrap();
     }
 
     /// Kills a node with SIGKILL.

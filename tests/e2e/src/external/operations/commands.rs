@@ -7,3 +7,4 @@ mod groups;
 mod inputs;
 mod site;
 mod taps;
+mod tiered;

@@ -26,7 +26,7 @@ fn send(connection: &mut Connection, topic: &Topic, seed: u64) -> bool {
 }
 
 /// Makes every object old enough to be collected.
-fn age(store: &Store) {
+pub(super) fn age(store: &Store) {
     for key in store.keys() {
         set_modified(&folder_of(store).join(key), UNIX_EPOCH);
     }
@@ -37,7 +37,7 @@ fn collect(taps: &Taps, yaml: &str) -> CommandOutput {
     sizegate(&["claim", "gc", "--apply", "--output=json"], yaml)
 }
 
-fn total(report: &Value, counter: &str) -> u64 {
+pub(super) fn total(report: &Value, counter: &str) -> u64 {
     let topics = report["topics"].as_array().into_iter().flatten();
     topics.map(|topic| topic[counter].as_u64().unwrap()).sum()
 }

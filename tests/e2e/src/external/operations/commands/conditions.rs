@@ -4,7 +4,7 @@
 //! A slow peer must not change the result. With a failing peer, a command must either give the same
 //! result or name what it could not read. No object may be deleted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +15,7 @@ use sizegate_test_support::command::sizegate_without_config;
 use sizegate_test_support::kafka::PLAIN_USER;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::Server;
-use sizegate_test_support::{Record, batch};
+use sizegate_test_support::{KafkaOptions, Record, batch};
 
 use super::site::{Output, Site};
 use super::taps::{EpochEnds, Imitation, limit_connection_rate, limit_connections};
@@ -77,8 +77,8 @@ const WITHOUT_ROW: [&str; 3] = ["run", "completions", "claim capacity"];
 /// The topics that have records in their second partition.
 const FILLED_TOPICS: [&str; 5] = ["orders", "logs", "logs.oversized", "scans", "archive"];
 
-fn filled() -> Site {
-    let site = Site::start(Server::S3sFs);
+fn filled(options: KafkaOptions) -> Site {
+    let site = Site::start_with(Server::S3sFs, options);
     site.send_values(&site.orders, 2, 20, 10_000);
     site.send_values(&site.diverting_topic("logs", 2), 2, 4, 20_000);
     site.send_values(&site.topic("scans", 2), 2, 24, 20_000);
@@ -111,7 +111,17 @@ fn stable(output: &Output) -> (i32, String) {
 /// the words with which a command names what it could not read. It is `None` if the peer is only
 /// slow.
 fn check(impose: impl FnOnce(&mut Site), incomplete: Option<&str>) {
-    let mut site = filled();
+    check_with(KafkaOptions::default(), impose, incomplete);
+}
+
+/// Like [`check`], with options for the broker. Returns each command's exit code under the
+/// condition.
+fn check_with(
+    options: KafkaOptions,
+    impose: impl FnOnce(&mut Site),
+    incomplete: Option<&str>,
+) -> BTreeMap<&'static str, i32> {
+    let mut site = filled(options);
     let objects = |site: &Site| {
         (
             Vec::from_iter(site.bucket.objects().into_iter().map(|it| it.key)),
@@ -180,6 +190,9 @@ fn check(impose: impl FnOnce(&mut Site), incomplete: Option<&str>) {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
     assert_eq!(changed_results > 0, incomplete.is_some());
     assert_eq!(objects(&site), stored);
+    let rows = READING.iter().chain(&WRITING).map(|row| row.0);
+    rows.zip(outputs.iter().flatten().map(|it| it.code))
+        .collect()
 }
 
 fn deny(site: &Site, permission: &str) {
@@ -241,6 +254,24 @@ fn with_a_partition_that_has_no_leader() {
         impose,
         Some(r"(orders|logs|oversized|scans|archive)-1\b.{0,40}(LEADER_NOT_AVAILABLE|no leader)"),
     );
+}
+
+#[test]
+fn with_a_truncated_segment_on_the_only_broker() {
+    let impose = |site: &mut Site| {
+        // Every record of `logs` was diverted, so its segments are empty.
+        for topic in FILLED_TOPICS.into_iter().filter(|it| *it != "logs") {
+            site.kafka.truncate_segment(1, topic, 1);
+        }
+    };
+    let codes = check_with(
+        KafkaOptions::default().apart([1]),
+        impose,
+        Some(r"(orders|logs|oversized|scans|archive)-1 at offset \d+ cannot be read"),
+    );
+    for command in ["claim gc --apply", "scan orders", "divert list"] {
+        assert_eq!(codes[command], 2, "{command}");
+    }
 }
 
 #[test]

@@ -1,12 +1,15 @@
 //! Tests the commands with inputs that take minutes under a quota or over a slow link, with MinIO
 //! as the store.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
+use sizegate_test_support::KafkaOptions;
+use sizegate_test_support::kafka::TieredKafka;
 use sizegate_test_support::store_link::Condition;
 use sizegate_test_support::stores::Server;
 
 use super::site::Site;
+use super::tiered::{REMOTE_QUOTA, assert_scans, remote_topics, set_on_brokers};
 
 /// Runs a command, and asserts that it downloads at most 1.2 times `data_bytes` from the broker.
 fn read(site: &Site, command: &str, data_bytes: u64, code: i32, words: &str) {
@@ -109,4 +112,19 @@ fn large_values_are_redriven_over_a_slow_link_and_to_a_throttling_store() {
         assert_eq!(site.records_in(&scans, 1), 64);
         assert!(site.store_link.traffic_bytes().0 > 32_000_000);
     }
+}
+
+#[test]
+#[ignore = "make stress: two minutes"]
+fn more_tiered_topics_than_turns_are_scanned_under_a_remote_quota() {
+    let tiered = TieredKafka::start(KafkaOptions::default());
+    remote_topics(&tiered, &[1; 72], 300_000);
+    set_on_brokers(&tiered, REMOTE_QUOTA, "100000");
+    let started = Instant::now();
+    assert_scans(&tiered, "", 72);
+    let elapsed = started.elapsed();
+    assert!(
+        elapsed > Duration::from_mins(1),
+        "the quota was too high: {elapsed:?}"
+    );
 }

@@ -80,9 +80,14 @@ pub struct Site {
 impl Site {
     /// Starts the broker and a proxy, and grants the commands' login every permission.
     pub fn start(server: Server) -> Self {
+        Self::start_with(server, KafkaOptions::default())
+    }
+
+    /// Like [`Site::start`], with further options for the broker.
+    pub fn start_with(server: Server, options: KafkaOptions) -> Self {
         let options = KafkaOptions {
             sasl: true,
-            ..KafkaOptions::default()
+            ..options
         };
         let options = options.with_acls_except_for(&[]).apart([2]).never_fenced();
         let kafka = Kafka::start(
