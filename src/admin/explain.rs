@@ -15,13 +15,15 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
 use sizegate_advice::explain::{
-    self, Answer, BadQuestion, Diagnosis, Mistake, NOT_RECOGNISED, Producer, Question,
+    self, Answer, BadQuestion, Diagnosis, FailedWrite, Mistake, NOT_RECOGNISED, Producer, Question,
 };
+use sizegate_protocol::text::rfc3339;
 use tokio::sync::Semaphore;
 
 use super::json::Params;
 use super::renderer::{RenderError, blocking};
 use super::state::AdminState;
+use super::status::FailureView;
 
 /// The maximum size of a question, which holds a topic name and a few numbers.
 const MAX_QUESTION_BYTES: usize = 4096;
@@ -225,6 +227,10 @@ async fn diagnose(
             error: NOT_RECOGNISED.to_owned(),
             field: Some("error".to_owned()),
         })?;
+        if diagnosis.may_be_failed_write() {
+            let failures = state.proxy.status().failures.into_iter();
+            diagnosis.name_failed_write(&Vec::from_iter(failures.map(failed_write)));
+        }
         let answer = diagnosis.follow_up(
             &question,
             |facts| Ok(explain::diagnose(&error, facts)),
@@ -256,4 +262,17 @@ async fn diagnose(
         }))
     })
     .await
+}
+
+fn failed_write(failure: FailureView) -> FailedWrite {
+    FailedWrite {
+        topic: failure.topic,
+        client_id: failure.client_id,
+        error_code: failure.error_code,
+        title: failure.title,
+        cause: failure.cause,
+        advice: failure.advice,
+        is_failing: failure.is_failing,
+        last_at: rfc3339(failure.last_at),
+    }
 }

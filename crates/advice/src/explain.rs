@@ -39,8 +39,11 @@ mod text;
 pub use answer::{Answer, answer, answer_during};
 pub use changes::Change;
 pub use checks::{Check, CheckOutcome, LIBRDKAFKA_RECEIVE_BYTES, Party};
-pub use diagnosis::{By, Cause, Diagnosis, Missing, Mistake, NOT_RECOGNISED, diagnose};
+pub use diagnosis::{
+    By, Cause, Diagnosis, FailedWrite, Missing, Mistake, NOT_RECOGNISED, diagnose,
+};
 pub use limits::{Candidate, CandidateRole, GateLimit};
+pub use numbers::parse_size;
 pub use outage::Outage;
 pub use question::{BadQuestion, Producer, Question, SizeBasis, client_name, client_names};
 pub use record::EstimatedRecord;

@@ -5,7 +5,9 @@ use std::io::Read as _;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sizegate_advice::explain::{By, Diagnosis, NOT_RECOGNISED, Question, client_name, diagnose};
+use sizegate_advice::explain::{
+    By, Diagnosis, FailedWrite, NOT_RECOGNISED, Question, client_name, diagnose,
+};
 use sizegate_policy::Library;
 use sizegate_protocol::text::paragraph;
 use sizegate_protocol::vocabulary::{Action, is_topic_name};
@@ -81,6 +83,7 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
             return Err(Failure::Other(FAILED, reason.to_owned()));
         }
     };
+    let looked_up = looked_up.and_then(|()| name_failed_write(args, &mut diagnosis));
     if is_truncated {
         eprintln!("sizegate: {TRUNCATED}");
     }
@@ -146,6 +149,35 @@ pub(super) fn run(args: &ExplainArgs, error: &str, given: &Question) -> Result<R
         code,
         outcome: Outcome::default(),
     })
+}
+
+/// The parts of `/api/v1/status?peers=1` that list failed writes.
+#[derive(Deserialize)]
+struct Status {
+    replicas: Vec<Replica>,
+}
+
+#[derive(Deserialize)]
+struct Replica {
+    /// `None` if the replica did not answer.
+    failures: Option<Vec<FailedWrite>>,
+}
+
+/// Asks the proxy whether a failed write of any replica can have caused the error.
+fn name_failed_write(args: &ExplainArgs, diagnosis: &mut Diagnosis) -> Result<(), Failure> {
+    let Some(url) = &args.proxy else {
+        return Ok(());
+    };
+    if !diagnosis.may_be_failed_write() {
+        return Ok(());
+    }
+    let status = source::request(args, url, "/api/v1/status?peers=1", None)?;
+    let status = Status::deserialize(status).map_err(|error| {
+        Failure::Other(FAILED, format!("{url}: the status is malformed: {error}"))
+    })?;
+    let writes = status.replicas.into_iter().filter_map(|it| it.failures);
+    diagnosis.name_failed_write(&Vec::from_iter(writes.flatten()));
+    Ok(())
 }
 
 /// The result of asking the proxy for a topic's latest refusal.

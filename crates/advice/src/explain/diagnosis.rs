@@ -7,6 +7,7 @@
 //! Invariant: a party is named only if no other party produces the same message.
 
 mod causes;
+mod failed_write;
 mod follow_up;
 mod other_records;
 mod question;
@@ -18,8 +19,9 @@ use sizegate_protocol::text::grouped;
 use sizegate_protocol::text::{paragraph, pasted_block};
 use sizegate_protocol::vocabulary::{Field, Gate, Note, labelled};
 
+pub use self::failed_write::FailedWrite;
 use self::reader::{Fact, Found};
-use self::table::Suspect;
+use self::table::{Suspect, TOO_FEW_REPLICAS};
 use super::{Change, Question, clients, divert};
 use sizegate_policy::Library;
 use sizegate_policy::refusal::is_diverting_advisable;
@@ -88,7 +90,7 @@ pub struct Diagnosis {
     /// Whether `question` describes a record that [`answer`](super::answer) can check against all
     /// limits.
     pub is_answerable: bool,
-    /// The message is sizegate's own, but ends before its fields.
+    /// The message is sizegate's own, but ends before the last of its fields.
     #[serde(skip)]
     is_cut: bool,
     /// The libraries that can have written the message; empty if any can.
@@ -138,6 +140,7 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
     let party =
         Some(causes.first()?.by).filter(|party| causes.iter().all(|cause| cause.by == *party));
     let is_about_record = !matches!(party, Some(By::Protocol | By::Consumer))
+        && found.suspects != TOO_FEW_REPLICAS
         && !matches!(
             found.suspects,
             [Suspect::Fixed(..) | Suspect::Sasl | Suspect::Requests]
@@ -181,7 +184,7 @@ pub fn diagnose(text: &str, given: &Question) -> Option<Diagnosis> {
         mistakes: question::contradictions(&found, given, &question),
         is_answerable: is_about_record && question.has_sizes() && question.check().is_ok(),
         question,
-        is_cut: found.is_cut(),
+        is_cut: found.is_cut,
     })
 }
 
@@ -246,6 +249,10 @@ fn verdict(found: &Found, party: Option<By>) -> String {
             return "No record is too large: the peer does not speak the expected protocol."
                 .to_owned();
         }
+        _ if found.suspects == TOO_FEW_REPLICAS => {
+            return "No record is too large: the batch could not be stored at the moment."
+                .to_owned();
+        }
         _ if found.suspects.contains(&Suspect::Socket) => {
             return "The connection was closed or timed out, which may have nothing to do with size. To find out, search the \
                     broker's log for \"Invalid receive\", and explain that line.".to_owned();
@@ -283,7 +290,7 @@ impl Diagnosis {
     /// Returns whether the message is ambiguous or cut off, and sizegate's list of refusals may
     /// have the cause.
     pub fn may_be_logged(&self) -> bool {
-        let is_ours = |cause: &Cause| cause.by == By::Sizegate;
+        let is_ours = |cause: &Cause| cause.by == By::Sizegate && !cause.is_failed_write();
         self.is_cut || self.causes.iter().any(is_ours) && !self.causes.iter().all(is_ours)
     }
 

@@ -159,6 +159,25 @@ pub(super) fn cures(original: &Case<'_>, changed: &Case<'_>) -> Vec<Cure> {
     cures
 }
 
+/// Returns the value that aligns a member's limit with its main topics, if `target` is a limit that
+/// is too small for one of them.
+pub(super) fn aligned_bytes(case: &Case<'_>, target: &Target) -> Option<u64> {
+    let policy = case.facts.policy;
+    let member = &case.question.topic;
+    let mut needed = None;
+    for family in policy.families().of_member(member) {
+        for gap in gaps(policy, &family.main, member, |name| learned(case, name)) {
+            if gap.is_open()
+                && let Some(Cure::Raise(limit, bytes)) = close(case, &family.main, member, &gap)
+                && limit == *target
+            {
+                needed = needed.max(Some(bytes));
+            }
+        }
+    }
+    needed
+}
+
 /// Returns the cure for one gap.
 fn close(case: &Case<'_>, main: &str, member: &str, gap: &Gap) -> Option<Cure> {
     let needed_bytes = gap.member_bytes.saturating_add(gap.missing_bytes?);

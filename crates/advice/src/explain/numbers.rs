@@ -4,9 +4,19 @@ use serde::de::{Deserialize, Deserializer, Error};
 use serde_json::Value;
 use sizegate_protocol::text::{grouped, ungrouped};
 
+/// Parses a size like the configuration does, and also with thousands separators: `1,000 KB`.
+///
+/// # Errors
+/// Returns the reason why the text is not a size.
+pub fn parse_size(text: &str) -> Result<u64, String> {
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == ',');
+    let number = text.strip_suffix(rest).unwrap_or_default();
+    sizegate_config::parse_size_or_zero(&(ungrouped(number) + rest))
+}
+
 /// Reads a size, such as `70000` or `"64KiB"`.
 pub(super) fn size<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u64>, D::Error> {
-    read(json, sizegate_config::parse_size_or_zero)
+    read(json, parse_size)
 }
 
 /// Reads a number of records or headers.

@@ -21,6 +21,8 @@ pub struct Outage {
     pub cause: String,
     /// The sentences that state the failure, its cause, its age and the next step.
     pub report: String,
+    /// Whether the dependency counts as failing. Otherwise, it has not been tried for a while.
+    pub is_failing: bool,
 }
 
 impl Outage {
@@ -63,11 +65,15 @@ impl Outage {
             return;
         }
         answer.passes = None;
-        answer.verdict = format!("The record may be refused now. {report}");
-        answer.unseen.push(UnreadFact {
-            what: format!("whether the failure of {subject} has ended"),
-            grant: None,
-        });
+        if self.is_failing {
+            answer.verdict = format!("The record may be refused now. {report}");
+            answer.unseen.push(UnreadFact {
+                what: format!("whether the failure of {subject} has ended"),
+                grant: None,
+            });
+        } else {
+            answer.verdict = format!("No limit refuses the record, but it may fail. {report}");
+        }
         answer.checks.push(Check {
             by: Party::Sizegate,
             what: "sizegate's own write".to_owned(),
@@ -102,10 +108,13 @@ pub(super) fn report_all(
     for outage in outages {
         match not_yet_stopped.take_if(|it| outage.stops(it)) {
             Some(stopped) => outage.amend_verdict(answer, stopped),
-            None => answer.notes.push(format!(
-                "This topic's large records are affected by a failure. {}",
-                outage.report
-            )),
+            None => {
+                let verb = if outage.is_failing { "are" } else { "may be" };
+                answer.notes.push(format!(
+                    "This topic's large records {verb} affected by a failure. {}",
+                    outage.report
+                ));
+            }
         }
     }
 }

@@ -92,6 +92,9 @@ pub struct Producer {
     /// The number of records in that batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_batch_records: Option<u64>,
+    /// The size of the largest record in that batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_largest_bytes: Option<u64>,
 }
 
 impl Producer {

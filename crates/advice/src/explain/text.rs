@@ -101,6 +101,11 @@ fn outcome(case: &Case<'_>, prediction: &Prediction, outages: &[&Outage]) -> Str
         .iter()
         .filter(|row| !is_refused || row.is(CheckOutcome::MayRefuse));
     text.extend(open.filter_map(|row| remark(&row.check, record)));
+    let question = case.question;
+    let is_assumed = question.known_profile().is_none() && !question.producer.skips_own_limits;
+    if is_assumed && question.client_id.is_some() {
+        text.push_str(" This client's library is unknown, so the answer assumes Java.");
+    }
     if prediction.is_guessed {
         text.push_str(" This answer rests on a guessed compressed size.");
     }
@@ -177,6 +182,16 @@ fn refusal(
     let _ = match first.cure {
         Some(Cure::Codec(_)) => write!(text, " The size is allowed, but {}.", first.check.note),
         _ if prediction.is_of_small_records => write!(text, " {NOT_SHRINKABLE}"),
+        Some(Cure::Batches(..))
+            if !first.has_ticket
+                && let Some(bytes) = case.question.producer.refused_largest_bytes =>
+        {
+            write!(
+                text,
+                " No single record is too large (the largest has {} bytes), but their batch is.",
+                grouped(bytes)
+            )
+        }
         // An error about a whole batch may give only a bound, and does not show that its records
         // are alike.
         Some(Cure::Batches(..)) if !first.has_ticket && case.question.producer.skips_own_limits => {

@@ -215,3 +215,36 @@ fn a_value_has_at_least_the_size_that_its_refusal_states() {
                 topic=scans partition=0 batch_bytes=900 uncompressed_at_least_bytes=15000073 codec=zstd records=1 record=1 id=1]";
     assert_eq!(diagnosed(text).question.value_bytes, Some(15_000_000));
 }
+
+/// The sentences are those of SmallRye Reactive Messaging's `KafkaLogging`.
+#[test]
+fn the_topic_in_a_log_of_quarkus_is_read() {
+    let exception = "org.apache.kafka.common.errors.RecordTooLargeException: The message is 2000088 bytes when \
+                     serialized which is larger than 1048576, which is the value of the max.request.size configuration.";
+    for line in [
+        "SRMSG18206: Unable to write to Kafka from channel archive (topic: archive_retry_10000)",
+        "SRMSG18212: Message m@1 from channel 'archive' was not sent to Kafka topic 'archive_retry_10000' - nacking message",
+    ] {
+        let found = diagnosed(&format!("{line}: {exception}"));
+        assert_eq!(found.question.topic, "archive_retry_10000");
+    }
+}
+
+#[test]
+fn a_lack_of_replicas_may_come_from_the_broker_or_from_sizegate_unless_the_batch_was_appended() {
+    for text in [
+        "% Delivery failed for message: Broker: Not enough in-sync replicas",
+        "NotEnoughReplicasException: Messages are rejected since there are fewer in-sync replicas than required.",
+        "[19] Not Enough Replicas",
+    ] {
+        let found = diagnosed(text);
+        let parties = Vec::from_iter(found.causes.iter().map(|cause| cause.by));
+        assert_eq!(parties, [By::Broker, By::Sizegate], "{text}");
+        assert!(
+            found.refused_by.is_none() && !found.may_be_logged(),
+            "{text}"
+        );
+    }
+    let appended = diagnose("NOT_ENOUGH_REPLICAS_AFTER_APPEND", &Question::default());
+    assert_eq!(appended, None);
+}

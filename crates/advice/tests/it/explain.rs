@@ -410,3 +410,47 @@ fn a_record_above_kafkas_maximum_gets_no_setting_to_paste() {
     assert_eq!(changes.len(), 1, "{changes:?}");
     assert!(changes[0].text.starts_with("Send less") && changes[0].paste.is_empty());
 }
+
+#[test]
+fn a_member_that_is_too_small_is_raised_to_the_value_that_aligns_it() {
+    let yaml = "rules: [{name: orders, topics: [orders], limits: {record_bytes: 128KiB}}]";
+    let advised = |value_bytes| {
+        let topics = vec![topic("orders"), own("orders-dlt", 100_000)];
+        let question = with(ask(value_bytes), |it| it.topic = "orders-dlt".to_owned());
+        let mut found = answered(yaml, topics, 100 * MIB, &question);
+        found.changes.remove(0).paste
+    };
+    // The main topic's limit, a batch's header and the headroom.
+    let aligned = format!("max.message.bytes={}", 131_072 + 61 + 65_536);
+    assert!(advised(130_000).contains(&aligned), "{}", advised(130_000));
+    assert!(advised(300_000).contains("max.message.bytes=360448"));
+}
+
+#[test]
+fn a_verdict_says_that_it_assumes_java_for_a_client_id_of_an_unknown_library() {
+    let assumes = |change: fn(&mut Question)| {
+        let question = with(ask(1_020_000), change);
+        let found = answered("", vec![topic("orders")], 100 * MIB, &question);
+        found.verdict.contains("the answer assumes Java")
+    };
+    assert!(assumes(|it| it.client_id = Some("checkout".to_owned())));
+    assert!(!assumes(|it| it.client_id = Some("rdkafka".to_owned())));
+    assert!(!assumes(|_| {}));
+}
+
+#[test]
+fn a_size_may_have_thousands_separators() {
+    for (text, bytes) in [
+        ("1,000 KB", Some(1_000_000)),
+        ("1,024.5KiB", Some(1_049_088)),
+        ("200,000 bytes", Some(200_000)),
+        ("1,5 MiB", None),
+        ("1,00 KB", None),
+    ] {
+        assert_eq!(
+            sizegate_advice::explain::parse_size(text).ok(),
+            bytes,
+            "{text}"
+        );
+    }
+}

@@ -61,26 +61,32 @@ impl Field {
         )
     }
 
-    /// Returns this field's value at the start of `text`. A name must be all of a text that
-    /// `is_whole`.
-    fn value_in(self, text: &str, is_whole: bool) -> Option<&str> {
+    /// Returns this field's value at the start of `text`. A name must be all of it.
+    fn value_in(self, text: &str) -> Option<&str> {
         let label = |labels: &mut dyn Iterator<Item = &'static str>| {
             labels
                 .filter(|it| text.starts_with(it))
                 .max_by_key(|it| it.len())
         };
-        let name = is_whole.then_some(text);
         let value = match self {
             Self::Gate => label(&mut Gate::ALL.iter().map(|it| it.label())),
             Self::Source => label(&mut LimitSource::ALL.iter().map(|it| it.label())),
             Self::Codec | Self::Allow => label(&mut Codec::ALL.iter().map(|it| it.label())),
-            Self::Topic | Self::Member | Self::SideTopic => name.filter(|name| is_topic_name(name)),
-            Self::Reason => Some(text),
-            _ if self.is_read_as_text() => name,
-            _ => text.split(|c: char| !c.is_ascii_digit()).next(),
+            Self::Topic | Self::Member | Self::SideTopic => is_topic_name(text).then_some(text),
+            _ if self.is_read_as_text() => Some(text),
+            _ => leading_number(text),
         };
         value.filter(|value| !matches!(*value, "" | "null"))
     }
+}
+
+/// Returns the digits at the start of a value. Only the field of a later release may follow them.
+/// Any other text shows that the number was cut off.
+fn leading_number(text: &str) -> Option<&str> {
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    let after_key = rest.trim_start_matches(|c: char| c.is_ascii_lowercase() || ",_".contains(c));
+    let is_whole = rest.is_empty() || after_key.starts_with('=');
+    text.strip_suffix(rest).filter(|_| is_whole)
 }
 
 /// Returns whether a name consists of the characters that Kafka allows in a topic's name.
@@ -104,11 +110,11 @@ pub struct Fields(Vec<(Field, Value)>);
 impl Fields {
     /// Appends the names, labels and numbers in the fields of a refused batch, from its suffix or
     /// its log line. `text` has lost its whitespace and quotes, because it may have been wrapped or
-    /// escaped. It may also be cut off anywhere.
+    /// escaped. It may also be cut off anywhere, so its last field counts only if `]` closes it.
     pub fn parse(&mut self, text: &str) {
-        let mut push = |field: Option<Field>, value: &str, is_whole| {
+        let mut push = |field: Option<Field>, value: &str| {
             if let Some(field) = field
-                && let Some(value) = field.value_in(value.trim_end_matches([',', ']']), is_whole)
+                && let Some(value) = field.value_in(value.trim_end_matches([',', ']']))
             {
                 self.add_parsed(field, value);
             }
@@ -120,16 +126,14 @@ impl Fields {
             let keys = Field::ALL.iter().map(|it| it.label()).chain(LOG_KEYS);
             let splits = keys.filter_map(|key| Some((before.strip_suffix(key)?, key)));
             if let Some((value, key)) = splits.max_by_key(|(_, key)| key.len()) {
-                push(field, value, true);
+                push(field, value);
                 field = Field::from_label(key);
                 start = end.saturating_add(1);
             }
         }
-        push(
-            field,
-            text.get(start..).unwrap_or_default(),
-            text.ends_with(']'),
-        );
+        if text.ends_with(']') {
+            push(field, text.get(start..).unwrap_or_default());
+        }
     }
 
     /// Parses a size or a count that fits into Kafka's length fields. Commas may group its digits.
@@ -190,6 +194,11 @@ impl Fields {
     pub fn sort(&mut self) {
         self.0.sort_by_key(|(field, _)| *field);
         self.0.dedup_by_key(|(field, _)| *field);
+    }
+
+    /// Removes every field except these.
+    pub fn retain(&mut self, kept: &[Field]) {
+        self.0.retain(|(field, _)| kept.contains(field));
     }
 
     /// Returns whether the field is present.
@@ -284,6 +293,19 @@ mod tests {
             assert!(fields.has(Field::SizeBytes), "{text}");
             assert_eq!(fields.number(Field::SizeBytes), number, "{text}");
         }
+    }
+
+    #[test]
+    fn a_number_that_is_not_closed_is_left_out() {
+        assert_eq!(parsed("[gate=record size_bytes=300"), "[gate=record]");
+        assert_eq!(
+            parsed("gate=key size_bytes=3... topic=a]"),
+            "[gate=key topic=a]"
+        );
+        assert_eq!(
+            parsed("size_bytes=3 later_key=x topic=a]"),
+            "[size_bytes=3 topic=a]"
+        );
     }
 
     #[test]

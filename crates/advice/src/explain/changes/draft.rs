@@ -272,10 +272,19 @@ impl Draft<'_> {
     fn apply(&mut self, cure: Cure, record: &EstimatedRecord) -> bool {
         let before = self.plan.clone();
         match cure {
-            Cure::Raise(Target::Topic(name, TopicKey::Message | TopicKey::Segment), size) => {
-                self.raise_topic(&name, size)
+            Cure::Raise(target, size) => {
+                // A member gets the value that `align` and the list of families name, if that is enough.
+                let bytes = match members::aligned_bytes(self.original, &target) {
+                    Some(bytes) if bytes >= size => bytes,
+                    _ => with_margin(size),
+                };
+                match target {
+                    Target::Topic(name, TopicKey::Message | TopicKey::Segment) => {
+                        self.raise_topic(&name, size, bytes);
+                    }
+                    target => self.set(target, bytes),
+                }
             }
-            Cure::Raise(target, size) => self.set(target, with_margin(size)),
             Cure::Memory(ceiling, bytes) => {
                 self.raise_memory(|config| ceiling.bytes(config) >= with_margin(bytes))
             }
@@ -365,13 +374,12 @@ impl Draft<'_> {
         }
     }
 
-    /// Lets a topic accept a batch of `size_bytes`. A segment must hold the largest batch that the
-    /// topic accepts.
-    fn raise_topic(&mut self, name: &str, mut size_bytes: u64) {
+    /// Raises a topic's limits to `bytes` if they refuse a batch of `size_bytes`. A segment must
+    /// hold the largest batch that the topic accepts.
+    fn raise_topic(&mut self, name: &str, mut size_bytes: u64, bytes: u64) {
         let Some(topic) = self.topic(name) else {
             return;
         };
-        let bytes = with_margin(size_bytes);
         for (key, setting) in [
             (TopicKey::Message, topic.max_message_bytes()),
             (TopicKey::Segment, topic.segment_bytes()),

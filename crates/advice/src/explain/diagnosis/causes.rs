@@ -51,6 +51,9 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
     };
     let causes = found.suspects.iter().filter(is_possible);
     let mut causes: Vec<Cause> = causes.map(|suspect| error.describe(*suspect)).collect();
+    if found.is_cut {
+        return causes;
+    }
     // A higher limit would hold this batch, but not the producer's next one.
     if found.says(Fact::Forwarded) && found.is_total() && !found.is_of_unnamed_record() {
         causes.insert(0, error.describe(Suspect::Batch));

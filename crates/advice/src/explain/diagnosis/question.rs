@@ -58,6 +58,11 @@ pub(super) fn derive(found: &Found, given: &Question) -> Question {
         has_old_format: found.notes(Note::OldFormat),
         refused_batch_bytes,
         refused_batch_records: refused_batch_bytes.and(found.number(Field::Records)),
+        refused_largest_bytes: if found.is_total() {
+            refused_batch_bytes.and(found.number(Field::LargestBytes))
+        } else {
+            None
+        },
     };
     question
 }
@@ -207,6 +212,7 @@ fn add_sizes(found: &Found, question: &mut Question) {
         || gate == Some(Gate::Config)
         || found.is_unreadable()
         || found.hides_records()
+        || found.lacks_basis()
     {
         return;
     }

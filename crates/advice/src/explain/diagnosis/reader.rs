@@ -29,13 +29,35 @@ labelled! {
     Fact {
         ClientId = "client_id", Software = "software", Payload = "payload", Encoded = "encoded", Compressed = "compressed",
         Observed = "observed", Diverted = "diverted", Offloaded = "offloaded", Forwarded = "forwarded", Delivered = "delivered",
-        Misspelt = "misspelt",
+        Misspelt = "misspelt", Exceeds = "exceeds",
     }
 }
 
-/// The fields of a refusal, in its suffix or its log line.
-static FIELDS: LazyLock<Option<Regex>> =
-    LazyLock::new(|| Regex::new(r"(?-u)gate=[a-z].*?([^_]id=|$)|refused_by=broker.*?(\]|$)").ok());
+/// All fields of a refusal, in its suffix or its log line. They end with its id or a bracket.
+static WHOLE_FIELDS: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    const PATTERN: &str = concat!(
+        r"(?-u)gate=[a-z].*?[^_.]id=[0-9a-f]{6}|",
+        r"(gate=[a-z]|refused_by=broker)[^\[\]]*?([a-z0-9]\]|client_id=)",
+    );
+    Regex::new(PATTERN).ok()
+});
+
+/// The fields of a refusal that is cut off, without any bracketed text that follows them.
+static CUT_FIELDS: LazyLock<Option<Regex>> =
+    LazyLock::new(|| Regex::new(r"(?-u)(gate=[a-z]|refused_by=broker)[^\[\]]*").ok());
+
+/// The fields whose meaning no later field changes. Only these count in a refusal that is cut off.
+const SELF_CONTAINED_FIELDS: [Field; 9] = [
+    Field::Gate,
+    Field::SizeBytes,
+    Field::AtLeastBytes,
+    Field::LimitBytes,
+    Field::Topic,
+    Field::Records,
+    Field::Record,
+    Field::Reason,
+    Field::Library,
+];
 
 /// The first words of sizegate's own messages.
 static OWN_START: LazyLock<Option<Regex>> =
@@ -66,6 +88,8 @@ pub(super) struct Found {
     /// The sentence's size as a frame's signed length field. It may be negative if the peer speaks
     /// another protocol.
     pub frame_length: Option<i32>,
+    /// Whether the error is one of sizegate's own messages, and ends before the last of its fields.
+    pub is_cut: bool,
     fields: Fields,
     facts: HashMap<Fact, String>,
 }
@@ -82,16 +106,15 @@ impl Found {
             .is_some_and(|list| list.split(',').any(|listed| listed == word))
     }
 
-    /// Returns whether one of sizegate's own messages ends before the fields that name its cause.
-    pub(super) fn is_cut(&self) -> bool {
-        let cause = if self.says(Fact::Forwarded) {
-            Field::Code
-        } else {
-            Field::Source
+    /// Returns whether the message is cut off, and does not show that a single record of its size
+    /// exceeds a limit.
+    pub(super) fn lacks_basis(&self) -> bool {
+        let is_of_one = match self.gate() {
+            Some(Gate::Batch | Gate::Uncompressed) => self.number(Field::Records) == Some(1),
+            gate => gate.is_some_and(Gate::is_per_record),
         };
-        self.suspects == [Suspect::Refusal]
-            && !self.has(cause)
-            && !(self.has(Field::Gate) && self.has(Field::LimitBytes))
+        let is_exceeded = self.says(Fact::Exceeds) || self.has(Field::LimitBytes);
+        self.is_cut && !(is_of_one && is_exceeded)
     }
 
     /// Returns whether only the configuration and the cluster's settings can tell what to change:
@@ -211,7 +234,8 @@ impl Found {
             .into_iter()
             .any(|fact| self.says(fact))
             || self.is_unreadable()
-            || self.lacks_memory();
+            || self.lacks_memory()
+            || self.is_cut;
         if is_other || !self.is_of_several() {
             return None;
         }
@@ -238,7 +262,11 @@ impl Found {
             && !self.has(Field::UncompressedBytes)
             && (self.number(Field::Records) > Some(1)
                 || self.is_compressed() && matches!(self.gate(), None | Some(Gate::Batch)));
-        self.has(Field::AtLeastBytes) || is_unmeasured || self.is_of_unnamed_record()
+        let may_be_compressed = self.is_cut && self.gate() == Some(Gate::Batch);
+        self.has(Field::AtLeastBytes)
+            || is_unmeasured
+            || may_be_compressed
+            || self.is_of_unnamed_record()
     }
 
     /// Returns whether the broker has refused one of several records for its decompressed size. It
@@ -343,7 +371,9 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
         found.add(error, Some(&groups));
         if *suspects.first()? == Suspect::Refusal {
             let message = message.get(..own_bytes(message))?;
-            if let Some(fields) = FIELDS.as_ref().and_then(|regex| regex.find(message)) {
+            let whole = WHOLE_FIELDS.as_ref().and_then(|regex| regex.find(message));
+            found.is_cut = whole.is_none();
+            if let Some(fields) = whole.or_else(|| CUT_FIELDS.as_ref()?.find(message)) {
                 found
                     .fields
                     .parse(&String::from_utf8_lossy(fields.as_bytes()));
@@ -354,7 +384,10 @@ pub(super) fn find(text: &str, topic: &str) -> Option<Found> {
                     found.add(regex, regex.captures_at(message, fields.start()).as_ref());
                 }
             }
-            if found.is_cut() && found.stated_bytes().is_none() && !found.says(Fact::Forwarded) {
+            if found.is_cut {
+                found.fields.retain(&SELF_CONTAINED_FIELDS);
+            }
+            if found.is_cut && !found.says(Fact::Forwarded) {
                 found.add_first_sentence(message);
             }
         }

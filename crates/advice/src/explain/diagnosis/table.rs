@@ -10,6 +10,7 @@ use self::Suspect::{
     Socket, Topic,
 };
 use super::By;
+use super::failed_write::ANY_FAILED_WRITE;
 use crate::explain::changes::TopicKey;
 use sizegate_policy::Library;
 use sizegate_policy::Library::{
@@ -99,13 +100,26 @@ const NO_RECORD: Suspect = Fixed(
 const SERVER: &[Suspect] = &[MESSAGE, Batch, RULE];
 const ANYONE: &[Suspect] = &[Producer, MESSAGE, Batch, RULE];
 const UNKNOWN: &[Suspect] = &[Program, MESSAGE, Batch, RULE];
-const CLOSED: &[Suspect] = &[
+const UNREACHABLE: Suspect = Fixed(
+    By::Other,
+    "",
+    "The broker was unreachable, restarting or overloaded.",
+);
+const CLOSED: &[Suspect] = &[UNREACHABLE, Socket];
+/// The cause of the retriable error with which sizegate answers a batch that it cannot write.
+const FAILED_WRITE: Suspect = ours(
+    ANY_FAILED_WRITE,
+    "sizegate could not write a large record to its object store or side topic, and asked the client to retry. Its \
+     page lists such failed writes. To name the failure, give the topic or the client id to a running proxy.",
+);
+const TIMED_OUT: &[Suspect] = &[UNREACHABLE, Socket, FAILED_WRITE];
+pub(super) const TOO_FEW_REPLICAS: &[Suspect] = &[
     Fixed(
-        By::Other,
-        "",
-        "The broker was unreachable, restarting or overloaded.",
+        By::Broker,
+        "min.insync.replicas",
+        "The partition has fewer in-sync replicas than the topic's min.insync.replicas. Restore its brokers.",
     ),
-    Socket,
+    FAILED_WRITE,
 ];
 const PYTHON: &[Library] = &[KafkaPython, Aiokafka];
 const SARAMA: &[Library] = &[Sarama, OtelCollector];
@@ -184,9 +198,9 @@ pub(super) const TABLE: &[(&str, Means)] = &[
              that line. Otherwise, check that the topic exists and that the client may write to it.")], &[]),
     ),
     (r"socket.request.max.bytes and was sent in parts(?<delivered>)", Error(&[Requests], &[])),
-    (r"(record (?<record>#)|batch) of (?<records>#)", Sentence),
+    (r"(record (?<record>#)|batch) of (?<records>#) (is|record)", Sentence),
     (
-        r"(at least (?<at_least_bytes>#)|<size>) bytes [^0-9]{1,80} # more than the (?<gate>[a-z]+) limit of",
+        r"(at least (?<at_least_bytes>#)|<size>) bytes [^0-9]{1,80} # more than the (?<gate>[a-z]+) limit of(?<exceeds>)",
         Sentence,
     ),
     (r"action=((?<observed>observe)|(?<diverted>divert))", Logged),
@@ -399,20 +413,19 @@ pub(super) const TABLE: &[(&str, Means)] = &[
              error_code: INVALID_RECORD."), Topic(TopicKey::Decompressed)], &[]),
     ),
     (
-        concat!(
-            r"Expiring # record\(s\) for (?<topic>TOPIC)-#:|Message timed out|KafkaTimeoutError|KafkaConnectionError|",
-            r"records have timed out",
-        ),
-        Error(CLOSED, &[]),
+        r"Expiring # record\(s\) for (?<topic>TOPIC)-#(:|$)|Message timed out|KafkaTimeoutError|records have timed out",
+        Error(TIMED_OUT, &[]),
     ),
     (
         concat!(
             r"Network_?Exception|server disconnected before a response|broker disconnected instead of answering|",
-            r"ConnectionClosedError",
+            r"ConnectionClosedError|KafkaConnectionError",
         ),
         Error(CLOSED, &[]),
     ),
     (r"NetworkError: Connection closed|Produce: unexpected EOF|^EOF$|broken pipe|connection reset by peer", Error(CLOSED, &[])),
+    (r"Not_?Enough_?Replicas_?After_?Append", Error(&[], &[])),
+    (r"Not_?Enough_?(in-sync)? Replicas|rejected since there are fewer in-sync replicas", Error(TOO_FEW_REPLICAS, &[])),
     // Topics
     (r"Dead-letter publication to (?<topic>TOPIC) failed", Context),
     // The name ends Connect's sentence, so only the rest of the log line or the exception shows
@@ -432,6 +445,8 @@ pub(super) const TABLE: &[(&str, Means)] = &[
         Context,
     ),
     (r"(ProducerRecord|Kafka) \(topic=(?<topic>TOPIC)[,)]", Context),
+    (r"\(topic: (?<topic>TOPIC)\)", Context),
+    (r"was not sent to Kafka topic '(?<topic>TOPIC)'", Context),
     (r"on topic-partition (?<topic>TOPIC)-#,", Context),
     (r"Partition\((?<topic>TOPIC), #\)", Context),
     (r"name: '(?<topic>TOPIC)', partitionResponses", Context),
@@ -467,7 +482,7 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"io\.confluent\.kafkarest", Client("rest-proxy")),
     (r"org\.springframework|o\.s\.k\.", Client("spring")),
     (
-        r"rdkafka|KafkaError\{|Broker: (Message|Policy|Broker)|Local: Message|confluent[_-]kafka|(?-i:Confluent\.Kafka)",
+        r"rdkafka|KafkaError\{|Broker: (Message|Policy|Broker|Not enough)|Local: Message|confluent[_-]kafka|(?-i:Confluent\.Kafka)",
         Client("librdkafka"),
     ),
     (r"org\.apache\.kafka\.(clients|common\.errors)|apache-kafka-java", Client("java")),

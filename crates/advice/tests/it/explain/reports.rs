@@ -205,7 +205,7 @@ fn cases() -> Vec<Case> {
             triage: [Fine, Change, Fine, Look, Look],
             words: &[
                 "orders-dlt is a retry or dead-letter topic of orders",
-                "--entity-name orders-dlt --add-config max.message.bytes=1179648",
+                "--entity-name orders-dlt --add-config max.message.bytes=1114124",
             ],
         },
         Case {

@@ -3,6 +3,7 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)]
 
+mod cuts;
 mod fields;
 mod large;
 mod world;

@@ -31,8 +31,10 @@ impl Error<'_> {
                 [],
             )
         };
-        if found.says(Fact::Forwarded) && found.is_cut() {
+        if found.is_cut && found.says(Fact::Forwarded) {
             return cut_off(By::Broker);
+        } else if found.is_cut {
+            return cut_off(By::Sizegate);
         } else if found.says(Fact::Forwarded) {
             return self.describe(Suspect::Topic(
                 match found
