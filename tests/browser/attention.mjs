@@ -38,16 +38,16 @@ await run({
     assert.deepEqual((await refusals.allInnerTexts()).map((head) => head.includes(refusing)), [true]);
   },
 
-  "the form takes a comma only as a thousands separator in a whole number of bytes": async (open) => {
+  "the form takes a comma only as a thousands separator": async (open) => {
     const page = await open({ hash: `#/explain?topic=${main}`, mayFail: true });
     const value = page.getByLabel("Value size", { exact: true });
-    for (const text of ["1,5 MiB", "0,125 MiB", "1,500 KiB", "0,125", "1,5", "70,00", "7000,000", "1,000.5", ",", "_"]) {
+    for (const text of ["1,5 MiB", "0,125 MiB", "0,125", "1,5", "70,00", "7000,000", "1,000.5", ",", "_"]) {
       await value.fill(text);
       await value.press("Enter");
       await page.getByRole("alert").waitFor();
       assert.equal(await value.getAttribute("aria-invalid"), "true", text);
     }
-    for (const [text, bytes] of [["70,000", 70_000], ["1,048,576", 1_048_576], ["1.5 MiB", 1_572_864], ["70_000", 70_000]]) {
+    for (const [text, bytes] of [["70,000", 70_000], ["1,048,576", 1_048_576], ["1,500 KiB", 1_536_000], ["1.5 MiB", 1_572_864], ["70_000", 70_000]]) {
       await value.fill(text);
       const isOwn = (response) => response.request().postData()?.includes(text);
       const [response] = await Promise.all([page.waitForResponse(isOwn), value.press("Enter")]);

@@ -10,6 +10,8 @@ await run({
     const attention = page.getByRole("region", { name: "Needs attention" });
     const item = attention.getByRole("listitem").filter({ hasText: "These features are off" });
     await item.waitFor();
+    assert.match(await page.locator("#summary").innerText(), /^Ready/);
+    assert.equal(await attention.locator(".over").count(), 0);
     assert.match(await item.innerText(), /set cluster\.admin\.sasl/);
     const names = await item.getByRole("listitem").allInnerTexts();
     assert.deepEqual(names.map((text) => text.split(":")[0]), OPTIONS.features.split(","));

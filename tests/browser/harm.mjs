@@ -16,8 +16,8 @@ await run({
   "one refusal that lost ten good records outranks many that lost none": async (open) => {
     const page = await open();
     const alerts = await texts(page.locator(".groups > li"));
-    assert.match(alerts[0], new RegExp(`^${lossy}: 1 batch refused.*; 10 other records failed too`));
-    assert.equal(alerts.at(-1), "View all 8 refusal groups. The others include 3 diverted records.");
+    assert.match(alerts[0], new RegExp(`^${lossy}: 1 batch refused.*; 10 other records failed too since \\d+:\\d+`));
+    assert.equal(alerts.at(-1), "View all 8 refusal groups. The others include 3 diverted records since each began.");
     assert.deepEqual((await texts(page.locator("tbody .name"))).slice(0, 3), [lossy, noisy, diverting]);
   },
 
@@ -50,7 +50,7 @@ await run({
     const page = await open({ hash: "#/refusals" });
     const rows = await texts(page.getByRole("table", { name: "Refusals in the last hour" }).getByRole("row"));
     assert.match(rows[1], /refused 10 other records failed too/);
-    assert.match(rows[8], /diverted 3 records diverted to the side topic/);
+    assert.match(rows[8], /diverted 3 records diverted to the side topic since \d+:\d+/);
     assert.match((await texts(page.locator("article .head")))[0], /-0 diverted /);
   },
 

@@ -4,7 +4,8 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 
-import { OPTIONS, assert, assertAccessible, assertNoSidewaysScroll, go, run, view } from "./driver.mjs";
+import { OPTIONS, assert, assertAccessible, assertNoBrokenWords, assertNoSidewaysScroll, go, run, view } from "./driver.mjs";
+import { answer, submit } from "./form.mjs";
 import { api, refresh, text, untilFocusedOnScreen } from "./traffic.mjs";
 
 const { phase, topic, place, peer, config } = OPTIONS;
@@ -73,9 +74,60 @@ const failingPlace = {
     for (const words of [`${topic}-0`, "librdkafka"]) {
       assert.match(await view(page, `#/refusals?topic=${words}`), /Failed writes .* scanner/);
     }
-    assert.match(await view(page, "#/refusals?client=scanner&gate=key"), /Nothing matches the filter\. It hides 1 batch that could not be written/);
+    assert.match(await view(page, "#/refusals?client=scanner&gate=key"), /Nothing matches the filter\. It hides \d+ batch(es)? that could not be written/);
     await page.getByRole("link", { name: "View the failed writes" }).click();
     await page.getByRole("table", { name: "Failed writes" }).waitFor();
+  },
+
+  "a timeout and a lack of replicas are traced to the failure, and the list names the clients' error": async (open) => {
+    const page = await open({ hash: "#/explain" });
+    for (const fields of [{ "Error message": `Expiring 1 record(s) for ${topic}-0:120001 ms has passed since batch creation` },
+      { "Error message": "Broker: Not enough in-sync replicas", "Client ID": "scanner" }]) {
+      await submit(page, fields);
+      const verdict = answer(page).locator(".outcome").filter({ hasText: "Client ID" in fields ? "min.insync.replicas" : "unreachable" });
+      assert.ok((await text(verdict.getByRole("listitem").first())).includes(`${place} is failing. Cause: `));
+      assert.match(await text(page.getByRole("table", { name: "Failed writes" })), /scanner .* answered with NOT_ENOUGH_REPLICAS \(19\)/);
+    }
+  },
+
+  "a failure that is not tried again is amber, and no answer about its topic is green": async (open) => {
+    const page = await open({ hash: `#/explain?topic=${topic}&value_bytes=200` });
+    await page.route("**/api/v1/status?peers=1", async (route) => {
+      const json = await (await route.fetch()).json();
+      for (const failure of json.replicas[0].failures) Object.assign(failure, { is_failing: false, is_untried: true });
+      await route.fulfill({ json });
+    });
+    await refresh(page);
+    assert.match(await text(page.getByRole("region", { name: "Failed writes" }).locator(".outcome.near")), cure);
+    const colours = await page.locator(".outcome").evaluateAll((all) => all.map((node) => getComputedStyle(node).borderLeftColor));
+    assert.deepEqual(colours, [colours[1], colours[1]]);
+    if (phase === "store") assert.match(await view(page, "#/claims"), /put failed, and not tried since/);
+  },
+
+  "failed writes are unknown without the status, and the server says Degraded without JavaScript": async (open) => {
+    const page = await open({ hash: "#/refusals?client=scanner&gate=key", mayFail: true });
+    await page.route("**/api/v1/status?peers=1", (route) => route.abort());
+    await page.reload();
+    for (const hash of ["#/refusals?client=nobody", "#/refusals", `#/topics/${topic}`]) {
+      const shown = await view(page, hash);
+      assert.match(shown, /failed writes are unknown/);
+      assert.doesNotMatch(shown, /No refusals|No recent refusal|Only failed writes/);
+    }
+    const plain = await (await open({ script: false })).content();
+    assert.ok(plain.includes("<p>Degraded:</p>") && plain.includes(`${place} is failing`), plain);
+  },
+
+  "a selected cause outlasts the change of its age": async (open) => {
+    const page = await open();
+    const selected = await alerts(page).first().evaluate((alert) => {
+      const cause = [...alert.childNodes].find((node) => node.textContent.includes("Last failure"));
+      getSelection().setBaseAndExtent(cause, 0, cause, 20);
+      return getSelection().toString();
+    });
+    await page.clock.setFixedTime(Date.now() + 180_000);
+    await refresh(page);
+    await alerts(page).first().getByText(/Last failure: 3 min/).waitFor();
+    assert.equal(await page.evaluate(() => getSelection().toString()), selected);
   },
 
   "the API has the same facts, and no credential": async () => {
@@ -144,6 +196,21 @@ const ownAddress = {
     await refresh(page);
     assert.match(await text(page.locator("#summary")), /^Ready.* 2 of 2 replicas/);
     assert.equal(await page.locator("#stale p").count(), 0);
+  },
+
+  "Explain uses the library that the page shows for a client of the other replica, and says what it assumes for another": async (open) => {
+    const page = await open({ hash: `#/explain?topic=${topic}&value_bytes=1020000&client_id=elsewhere` });
+    assert.match(await text(answer(page).locator(".outcome.over")), /^The client refuses it first.* This answer is for librdkafka\/2\.16,/);
+    await submit(page, { "Client ID": "nowhere" });
+    await answer(page).getByText("the answer assumes Java").waitFor();
+  },
+
+  "no column of the replicas is clipped on a tablet": async (open) => {
+    for (const width of [740, 800, 1024]) {
+      const page = await open({ hash: "#/replicas", width });
+      assert.equal(await page.locator(".table").evaluate((table) => table.scrollWidth - table.clientWidth), 0, `at ${width}`);
+      await assertNoBrokenWords(page, `at ${width}`);
+    }
   },
 };
 

@@ -209,6 +209,7 @@ await run({
     assert.match(attention, new RegExp(`records? from ${returns} went to the fallback topic \\(\\d+ missing\\), most recently `));
     assert.match(attention, /\d partitions? (is|are) blocked by a value that cannot be read\. Longest wait: .*, on \w+-0 at offset \d+\./);
     assert.match(attention, new RegExp(`Writes to the fallback topic for ${deposits} are failing`));
+    assert.match(attention, new RegExp(`Consumers cannot move on: ${deposits}-0 at offset \\d+: .*${deposits}.claim.missing.* sizegate claim inspect ${deposits} 0`));
     assert.ok(await page.getByRole("region", { name: "Needs attention" }).getByRole("link", { name: "Claim check" }).count() >= 3);
     await go(page, "#/claims");
     const text = async (table, name) => (await page.getByRole("table", { name: table }).getByRole("row").filter({ hasText: name }).innerText()).replace(/\s+/g, " ");
@@ -469,9 +470,9 @@ await run({
     await page.getByText(/^Degraded/).waitFor();
   },
 
-  "without scripts it says whether clients are served, and where to look": async (open) => {
+  "without scripts it says why it is degraded, and where to look": async (open) => {
     const page = await open({ script: false });
-    assert.match(await page.getByRole("main").innerText(), /Ready: clients are served\./);
+    assert.match(await page.getByRole("main").innerText(), /Degraded:\s+Consumers cannot move on\s+The configuration reload failed/);
     assert.equal(await page.locator("a[href='/api/v1/refusals']").count(), 1);
   },
 });

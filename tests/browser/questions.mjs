@@ -148,6 +148,27 @@ await run({
     await verdict(page, "sizegate refuses it first").waitFor();
   },
 
+  "a refusal that is cut inside its size is not accepted": async (open) => {
+    assert.ok(!await produce(strict, [300_000]));
+    const [refusal] = (await api(`refusals?topic=${strict}`)).refusals;
+    const page = await open({ hash: "#/explain" });
+    await submit(page, { "Error message": refusal.text.replace(/(size_bytes=300).*/, "$1") });
+    await verdict(page, "sizegate refuses it first").waitFor();
+    assert.match(await text(answer(page)), /^sizegate refused the record: it is 300,011 bytes\. The message is cut off/);
+  },
+
+  "Quarkus's topic, a batch's largest record and a size with separators are read": async (open) => {
+    const page = await open({ hash: "#/explain" });
+    await submit(page, { "Error message": `SRMSG18206: Unable to write to Kafka from channel archive (topic: ${strict}): RecordTooLargeException: `
+      + "The message is 2000088 bytes when serialized which is larger than 1048576, which is the value of the max.request.size configuration." });
+    await verdict(page, "Rule “strict”").waitFor();
+    await submit(page, { "Error message": `sizegate refused ${side}-0: [gate=batch size_bytes=2000000 limit_bytes=1048588 source=topic topic=${side} `
+      + "partition=0 batch_bytes=2000000 uncompressed_bytes=2000000 codec=none records=100 largest_bytes=30011 notes=total id=0a1b2c]" });
+    await verdict(page, "the largest has 30,011 bytes").waitFor();
+    await submit(page, { "Error message": "", Topic: side, "Value size": "1,000 KB" });
+    await verdict(page, "value 1,000,000 bytes").waitFor();
+  },
+
   "a cut network gets a plain message, and the next attempt an answer": async (open) => {
     const page = await open({ hash: "#/explain", mayFail: true });
     await page.context().setOffline(true);

@@ -5,6 +5,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 
 import { OPTIONS, assert, back, go, run, settled, view } from "./driver.mjs";
+import { answer } from "./form.mjs";
 import { api, produce, refresh, text, untilFocusedOnScreen } from "./traffic.mjs";
 
 const { strict, logs, scans, watched, config } = OPTIONS;
@@ -42,14 +43,39 @@ await run({
     const alerted = await attention(page).locator(".groups > li > strong > a").allInnerTexts();
     assert.deepEqual(alerted, [strict, logs, watched]);
     assert.deepEqual((await names(page)).slice(0, 3), alerted);
+    assert.match((await names(page))[3], /^invoices-.*-dlt$/);
   },
 
-  "the result of a filter is on the screen below five alerts": async (open) => {
+  "a member that is too small gets one number, and makes its main topic's verdict amber": async (open) => {
+    const [{ main, members: [member] }] = (await api("families")).families;
+    const [needed] = /\d+$/.exec(member.gates.find(({ gate }) => gate === "batch").fix.text);
+    const page = await open({ hash: `#/explain?topic=${member.topic}&value_bytes=1500000&max_request_size=3MB` });
+    assert.match(await text(answer(page).locator(".changes")), new RegExp(`max.message.bytes=${needed}\\b`));
+    await go(page, `#/explain?topic=${main}&value_bytes=1500000&max_request_size=3MB`);
+    await answer(page).locator(".outcome.near").getByText(`${main} accepts the record`).waitFor();
+  },
+
+  "a chart without forwarded records says what it shows": async (open) => {
+    assert.match(await view(await open(), `#/topics/${logs}?of=estimate`), /The chart shows forwarded records, and none has been measured yet/);
+  },
+
+  "paused data has its time on a phone": async (open) => {
+    const page = await open({ width: 375, height: 667 });
+    await page.getByRole("button", { name: "Pause updates" }).click();
+    await page.getByText(/^Updated \d+:\d+/).waitFor();
+  },
+
+  "a filter below five alerts stays in place while the reader types, and Enter shows its result": async (open) => {
     for (const client of ["a", "b"]) assert.ok(!await produce(strict, [70_000], client));
     for (const [width, height] of [[1280, 720], [375, 667]]) {
       const isOnScreen = async (page) => (await page.locator("tbody .name").first().boundingBox()).y < height - 20;
       const page = await open({ width, height });
-      await page.getByLabel("Filter by name").pressSequentially(scans.slice(0, 5));
+      const filter = page.getByLabel("Filter by name");
+      await filter.click();
+      const { y } = await filter.boundingBox();
+      await filter.pressSequentially(scans.slice(0, 5));
+      assert.equal((await filter.boundingBox()).y, y, `while typing at ${width}`);
+      await filter.press("Enter");
       assert.ok(await isOnScreen(page), `typed at ${width}`);
       assert.ok(await isOnScreen(await open({ hash: `#/topics?q=${scans}`, width, height })), `linked at ${width}`);
     }
@@ -92,7 +118,7 @@ await run({
   },
 
   "the first card stays in place while refusals arrive, until the reader asks for them": async (open) => {
-    for (const [width, height] of [[1200, 2400], [375, 667]]) {
+    for (const [width, height] of [[1200, 500], [375, 667]]) {
       const page = await open({ hash: "#/refusals", width, height });
       const card = page.getByRole("article", { name: await cards(page).first().getAttribute("aria-label"), exact: true });
       await card.evaluate((node) => node.scrollIntoView({ block: "end" }));
@@ -104,6 +130,13 @@ await run({
       await page.getByRole("button", { name: "Show 30 newer refusals" }).click();
       await untilFocusedOnScreen(cards(page).first().filter({ hasText: `at-${width}` }));
     }
+  },
+
+  "a page that is left at its top stays there while a refusal arrives": async (open) => {
+    const page = await open({ hash: "#/refusals", height: 2400 });
+    assert.ok((await cards(page).first().boundingBox()).y < 2000);
+    await refuse(page, 1, "unwatched");
+    assert.equal(await page.evaluate(() => scrollY), 0);
   },
 
   "Back returns to a link to the latest refusal, although another is now the latest": async (open) => {

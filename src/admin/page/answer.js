@@ -95,9 +95,9 @@ export function diagnosed(diagnosis) {
  * @param {Answer} answer
  * @returns {string}
  */
-function severity({ passes, checks, unseen }) {
+function severity({ passes, checks, changes, unseen }) {
   if (passes === false) return "over";
-  if (checks.some(({ outcome }) => KINDS[outcome] === "neartext")) return "near";
+  if (changes.length || checks.some(({ outcome }) => KINDS[outcome] === "neartext")) return "near";
   return passes && !unseen.length ? "fine" : "";
 }
 

@@ -36,7 +36,7 @@ export function distribution(topic, distributions, gate, refusals, width) {
   const largest = Math.max(measured(topic.largest, gate) ?? 0, sizes.largest_bytes ?? 0);
   const isSample = isSampled(topic, gate, distributions);
   const refused = refusals.filter((refusal) => refusedBytes(refusal, gate) !== null);
-  if (!largest && !refused.length) return el("p", { class: "empty" }, "No sizes have been measured yet.");
+  if (!largest && !refused.length) return el("p", { class: "empty" }, "The chart shows forwarded records, and none has been measured yet.");
   const buckets = merged(sizes.buckets).map((bucket) => ({
     ...bucket,
     refused: refused.map((refusal) => refusedBytes(refusal, gate)).filter((bytes) => bytes > bucket.from && bytes <= bucket.to).length,

@@ -62,7 +62,7 @@ export function body({ claims, state }) {
   }
   return [
     saved(claims),
-    failedBatches(state.failures.filter(({ kind }) => kind === "store")),
+    failedBatches(state, ({ kind }) => kind === "store"),
     section("topics", "By topic", "Offloaded values by topic", topics(claims), "No values have been offloaded or redeemed."),
     section("held", "Blocked partitions", "Blocked partitions", held(claims, command), "No consumer is waiting for a value."),
     section("fallback", "Fallback topics", "Records sent to fallback topics", fallback(claims, command), "No records have been sent to a fallback topic."),
@@ -121,8 +121,10 @@ function fallback(claims, command) {
 
 /** An operation's own state follows its last request to either store, so `failures` decides. */
 function operationState({ operation, replica, failing, failing_seconds: seconds }, failures) {
+  const rows = failures.filter((row) => row.operation === operation && row.replica === replica);
+  const failure = rows.find((row) => row.is_failing);
+  if (!failure && rows.length) return el("span", { class: "neartext" }, "failed, and not tried since");
   if (failing) return el("span", { class: "overtext" }, `failing (${failing}) for ${lasting(seconds)}`);
-  const failure = failures.find((row) => row.operation === operation && row.replica === replica);
   return failure ? el("span", { class: "overtext" }, "failing for ", el("bdi", {}, failure.name)) : el("span", { class: "good" }, "healthy");
 }
 

@@ -83,8 +83,8 @@ function hasLongName(node) {
 /** The number of columns that fit side by side on a tablet. */
 const MAX_NARROW_COLUMNS = 6;
 
-/** A table that stays one for screen readers when narrow screens lay its rows out as cards. */
-export function table(caption, heads, rows) {
+/** A table that stays one for screen readers when narrow screens lay its rows out as cards. A dense row has two lines on a tablet. */
+export function table(caption, heads, rows, { isDense = heads.length > MAX_NARROW_COLUMNS } = {}) {
   const labels = heads.map((head) => (typeof head === "string" ? { label: head } : head));
   const cell = (content, i) => {
     const { label, kind } = labels[i];
@@ -94,7 +94,7 @@ export function table(caption, heads, rows) {
     inner.classList.toggle("long", hasLongName(inner));
     return el(tag, { ...attributes, class: kind, "data-label": label }, inner);
   };
-  return el("div", { class: labels.length > MAX_NARROW_COLUMNS ? "table dense" : "table" }, el("table", { role: "table" },
+  return el("div", { class: isDense ? "table dense" : "table" }, el("table", { role: "table" },
     el("caption", { class: "hidden" }, caption),
     el("thead", { role: "rowgroup" }, el("tr", { role: "row" },
       labels.map(({ label, kind }) => el("th", { scope: "col", role: "columnheader", class: kind }, label)))),

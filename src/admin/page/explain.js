@@ -5,7 +5,7 @@
 import { diagnosed, explained, failed } from "./answer.js";
 import { Failure } from "./ask.js";
 import { el } from "./dom.js";
-import { failedBatches } from "./failures.js";
+import { failedBatches, isOpen } from "./failures.js";
 import { values } from "./fields.js";
 import { markFields, questionForm, send } from "./question.js";
 
@@ -13,17 +13,21 @@ export const label = "Explain";
 /** @returns {string} */
 export const title = () => "Explain";
 /**
- * Returns the topic's failing writes on any replica. The answer comes from only one.
- * @param {{ state: { failures: import("./failures.js").Failure[] } }} data
+ * Returns the open failures of the question's topic, or else of its client, on any replica. The answer comes from only one.
+ * @param {{ state: { failures: import("./failures.js").Failure[], isStatusStale: boolean } }} data
  * @param {{ params: URLSearchParams }} place
  * @returns {Element | null}
  */
-export const body = ({ state }, { params }) =>
-  failedBatches(state.failures.filter((failure) => failure.is_failing && failure.topic === params.get("topic")));
+export function body({ state }, { params }) {
+  const topic = params.get("topic") || tab.pastedTopic;
+  const client = params.get("client_id");
+  if (!topic && !client) return null;
+  return failedBatches(state, (failure) => isOpen(failure) && (topic ? failure.topic === topic : failure.client_id === client));
+}
 
 /**
- * The tab's elements, and the question in the address.
- * @type {{ form: Element, status: Element, result: Element, asked: Record<string, string> | null }}
+ * The tab's elements, the question in the address, and the topic that its error message names.
+ * @type {{ form: Element, status: Element, result: Element, asked: Record<string, string> | null, pastedTopic?: string }}
  */
 let tab;
 
@@ -56,6 +60,15 @@ function showState() {
 }
 
 /**
+ * @param {string | undefined} topic
+ * @returns {void}
+ */
+function showPastedTopic(topic) {
+  tab.pastedTopic = topic;
+  tab.result.dispatchEvent(new Event("repaint", { bubbles: true }));
+}
+
+/**
  * Answers the question in the address, which the form already shows.
  * @param {{ isSubmitted: boolean }} arrival
  * @returns {Promise<Element | null>} The answer or the wrong field, if the reader is waiting for it.
@@ -65,6 +78,7 @@ export async function follow({ isSubmitted }) {
   const question = values(form);
   const asked = isSubmitted || question.topic || question.error ? question : null;
   tab.asked = asked;
+  showPastedTopic(undefined);
   markFields(form, null);
   result.replaceChildren();
   result.ariaBusy = asked && "true";
@@ -74,6 +88,7 @@ export async function follow({ isSubmitted }) {
   if (tab.asked !== asked) return null;
   result.ariaBusy = null;
   showState();
+  showPastedTopic(response.question?.topic);
   const wrong = isEdited() ? null : markFields(form, response);
   if (wrong) return wrong;
   const content = response instanceof Failure ? failed(response.message) : asked.error ? diagnosed(response) : explained(response);

@@ -5,7 +5,7 @@ import { clientLink } from "./clients.js";
 import { el, link, prose, table, topicLink } from "./dom.js";
 import { seenNow } from "./recent.js";
 import { whose } from "./replicas.js";
-import { ago, clock, count, number, sentence } from "./words.js";
+import { ago, clock, count, errorText, number, sentence } from "./words.js";
 
 /**
  * A row of `failures` in `/api/v1/status`, with its replica.
@@ -16,6 +16,8 @@ import { ago, clock, count, number, sentence } from "./words.js";
  * @property {string} cause
  * @property {string} advice
  * @property {boolean} is_failing
+ * @property {boolean} is_untried
+ * @property {number | null} error_code
  * @property {string | null} operation
  * @property {string | null} topic
  * @property {string | null} client_id
@@ -42,6 +44,13 @@ export const failuresOf = (status) =>
  */
 export const titleOf = ({ title, name, is_failing: isFailing }) => title ?? `${name} ${isFailing ? "is failing" : "has failed"}`;
 
+/**
+ * Returns whether nothing shows that a failure has ended.
+ * @param {Failure} failure
+ * @returns {boolean}
+ */
+export const isOpen = (failure) => failure.is_failing || failure.is_untried;
+
 /** @type {Record<string, string>} */
 const KINDS = { store: "store", side_topic: "side topic", settings: "settings of", memory: "memory:" };
 
@@ -63,11 +72,11 @@ const byPart = (all) => [...Map.groupBy(all, ({ kind, name }) => `${kind} ${name
  * @returns {unknown[]}
  */
 function headline(rows) {
-  const [first] = [...rows.filter((row) => row.is_failing), ...rows];
+  const [first] = [...rows.filter((row) => row.is_failing), ...rows.filter(isOpen), ...rows];
   const age = ago((Date.now() - Math.max(...rows.map((row) => Date.parse(row.last_at)))) / 1000);
   return [
     el("strong", {}, `${titleOf(first)}. `),
-    first.is_failing ? "Cause: " : "The error was: ", prose(`${first.cause}. Last failure: ${age}. ${first.is_failing ? sentence(first.advice) : ""}`),
+    first.is_failing ? "Cause: " : "The error was: ", prose(`${first.cause}. Last failure: ${age}. ${isOpen(first) ? sentence(first.advice) : ""}`),
   ];
 }
 
@@ -91,19 +100,22 @@ export function failureAlerts(all) {
 }
 
 /**
- * Returns the section on the failed batches among `all`, or null if there are none.
- * @param {Failure[]} all
+ * Returns the section on the failed batches that `matches`, or null if there are known to be none.
+ * @param {{ failures: Failure[], isStatusStale: boolean }} state
+ * @param {(failure: Failure) => boolean} matches
  * @returns {Element | null}
  */
-export function failedBatches(all) {
-  const failed = all.filter((row) => row.topic);
-  if (!failed.length) return null;
+export function failedBatches({ failures, isStatusStale }, matches) {
+  const failed = failures.filter((row) => row.topic && matches(row));
+  if (!failed.length && !isStatusStale) return null;
   const rows = failed.map((row) => ({
     key: JSON.stringify([row.kind, row.name, row.topic, row.client_id, row.replica]),
-    cells: [[topicLink(row.topic ?? "", { class: "name" }), whose(row)], clientLink(row.client_id ?? ""), partOf(row), number(row.batches), clock(row.last_at)],
+    cells: [[topicLink(row.topic ?? "", { class: "name" }), whose(row)], clientLink(row.client_id ?? ""), partOf(row),
+      [number(row.batches), row.error_code ? el("span", { class: "quiet block" }, `answered with ${errorText(row.error_code)}`) : null], clock(row.last_at)],
   }));
   return el("section", { "aria-labelledby": "h-failed" },
     el("h2", { id: "h-failed" }, "Failed writes"),
+    isStatusStale ? el("p", { class: "outcome near" }, "The current failed writes are unknown, because the status could not be loaded.") : null,
     byPart(failed).map((same) => el("p", { class: `outcome ${same.some((row) => row.is_failing) ? "over" : "near"}` }, headline(same))),
-    table("Failed writes", ["Topic", "Client", "Failed part", { label: "Failed batches", kind: "num" }, { label: "Latest", kind: "num" }], rows));
+    rows.length ? table("Failed writes", ["Topic", "Client", "Failed part", { label: "Failed batches", kind: "num" }, { label: "Latest", kind: "num" }], rows) : null);
 }

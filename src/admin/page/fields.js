@@ -68,5 +68,9 @@ export function fill(parent, params) {
 export function filters(label, choose, ...fields) {
   const bar = el("div", { class: "toolbar", role: "search", "aria-label": label }, fields);
   bar.addEventListener("input", () => choose(values(bar)));
+  // The alerts can push the result off the screen, but a field must not move while the reader types.
+  bar.addEventListener("keydown", (event) => {
+    if (event instanceof KeyboardEvent && event.key === "Enter") bar.scrollIntoView();
+  });
   return bar;
 }

@@ -1,6 +1,6 @@
 // Ranks refusal groups by the harm that they do, and describes that harm.
 
-import { count } from "./words.js";
+import { clock, count } from "./words.js";
 
 /**
  * The fields of a group from `/api/v1/refusals/recent` that measure harm.
@@ -9,6 +9,7 @@ import { count } from "./words.js";
  * @property {boolean} is_observed
  * @property {number} last_ten_minutes
  * @property {number} last_hour
+ * @property {string} first_at
  * @property {boolean} is_diverted
  * @property {boolean} is_exempt
  * @property {boolean} producer_stops
@@ -58,9 +59,10 @@ export function byHarm(a, b) {
  */
 export function cost(group) {
   const [failed, fails] = group.is_observed ? ["would have failed", "would fail"] : ["failed", "fails"];
+  const since = `since ${clock(group.first_at)}`;
   return [
-    group.diverted_records && `${count(group.diverted_records, "record")} diverted to the side topic`,
-    group.collateral_records && `${count(group.collateral_records, "other record")} ${failed} too`,
+    group.diverted_records && `${count(group.diverted_records, "record")} diverted to the side topic ${since}`,
+    group.collateral_records && `${count(group.collateral_records, "other record")} ${failed} too ${since}`,
     group.producer_stops && `this producer also ${fails} later records or its transaction, so the counts are a lower bound`,
   ].filter(Boolean).join("; ");
 }

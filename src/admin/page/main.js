@@ -50,8 +50,6 @@ const NAVIGATION = {
     replaceAddress(`#/${address(current.section, choices)}`);
     current.params = place().params;
     paint();
-    // The alerts can push the result off the screen.
-    if (current.region.getBoundingClientRect().top > innerHeight / 2) current.toolbar.scrollIntoView();
   },
   /** Opens the view with these choices, so that Back returns to the previous ones. */
   submit(choices) {
@@ -154,7 +152,7 @@ function paintState(state) {
   show($("attention"), items.length || refused ? [el("h2", {}, "Needs attention"), list("over"), refused, list("near")] : []);
   const stale = staleLines(loaded);
   show($("stale"), stale);
-  show($("updated"), [...loaded.values()].some(({ failure }) => failure) ? "Out of date" : stale.length ? "Incomplete" : `Updated ${clock(Date.now())}`);
+  show($("updated"), [...loaded.values()].some(({ failure }) => failure) ? "Out of date" : `${stale.length ? "Incomplete at" : "Updated"} ${clock(Date.now())}`);
   $("pause").hidden = false;
   lastState = state;
   sections(state);

@@ -53,10 +53,8 @@ export function morphChildren(old, next) {
  * @returns {void}
  */
 function morph(old, next) {
-  if (!(old instanceof Element && next instanceof Element)) {
-    if (old.nodeValue !== next.nodeValue) old.nodeValue = next.nodeValue;
-    return;
-  }
+  if (old instanceof Text) replaceText(old, next.nodeValue ?? "");
+  if (!(old instanceof Element && next instanceof Element)) return;
   for (const { name } of [...old.attributes]) {
     if (name !== "open" && !next.hasAttribute(name)) old.removeAttribute(name);
   }
@@ -64,4 +62,21 @@ function morph(old, next) {
     if (name !== "open" && old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
   morphChildren(old, next);
+}
+
+/**
+ * Replaces only the part of a text that differs, such as an age, so that a selection in the rest stays.
+ * @param {Text} node
+ * @param {string} text
+ * @returns {void}
+ */
+function replaceText(node, text) {
+  const old = node.data;
+  if (old === text) return;
+  const shorter = Math.min(old.length, text.length);
+  let start = 0;
+  while (start < shorter && old[start] === text[start]) start++;
+  let end = 0;
+  while (end < shorter - start && old.at(-1 - end) === text.at(-1 - end)) end++;
+  node.replaceData(start, old.length - start - end, text.slice(start, text.length - end));
 }

@@ -4,6 +4,7 @@ import { address } from "./address.js";
 import { Failure, get, post } from "./ask.js";
 import { el, prose, show } from "./dom.js";
 import { input, labelled, select } from "./fields.js";
+import { softwareOf } from "./library.js";
 import { sentence } from "./words.js";
 
 /** The name, label and hint of each of the record's fields. */
@@ -55,10 +56,15 @@ export function questionForm(status) {
  * @param {Record<string, string>} fields
  * @returns {Promise<any>} The response's JSON, or a `Failure`.
  */
-export function send({ error, topic, idempotent, principal, software, ...rest }) {
+export async function send({ error, topic, idempotent, principal, software, ...rest }) {
   const question = { topic, ...Object.fromEntries(Object.entries(rest).filter(([, value]) => value)) };
-  const producer = JSON.stringify({ idempotent: IDEMPOTENT.has(idempotent) ? IDEMPOTENT.get(idempotent) : idempotent, principal: principal || null, software: software || null });
-  return error ? post(address("diagnose", { producer }), { error, question }) : post(address("explain", { producer }), question);
+  // The server knows only the clients of its own replica.
+  const seen = rest.client_id && !error && !software && !rest.client ? await softwareOf(rest.client_id, topic ?? "") : null;
+  const producer = JSON.stringify({ idempotent: IDEMPOTENT.has(idempotent) ? IDEMPOTENT.get(idempotent) : idempotent, principal: principal || null, software: software || seen });
+  if (error) return post(address("diagnose", { producer }), { error, question });
+  const answer = await post(address("explain", { producer }), question);
+  if (seen) answer.notes?.push(`This answer is for ${seen}, because a client with this ID has connected with it.`);
+  return answer;
 }
 
 /**

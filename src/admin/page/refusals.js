@@ -43,12 +43,12 @@ export function body({ refusals: response, state }, { params }) {
   const found = steady(matching, key);
   // Failed writes are counted by topic, so a partition finds those of its topic.
   const partition = Number(/-(\d+)$/.exec(words)?.[1]);
-  const failed = failedBatches(state.failures.filter((failure) => failure.topic && matches({ ...failure, partition })));
+  const failed = failedBatches(state, (failure) => matches({ ...failure, partition }));
   const shown = shownCount(params);
   const isFiltered = Object.values(choices).some(Boolean);
   const total = isFiltered ? `${number(matching.length)} of ${count(refusals.length, "refusal")}` : count(refusals.length, "refusal");
   return [
-    el("p", { role: "status", class: "quiet", tabindex: -1 }, failed && !found.length ? "Only failed writes match" : `${total}, newest first`),
+    el("p", { role: "status", class: "quiet", tabindex: -1 }, failed && !found.length && !state.isStatusStale ? "Only failed writes match" : `${total}, newest first`),
     failed,
     recentTable(state.recent, matches),
     found.length ? el("h2", {}, "Details") : failed ? null : nothing(isFiltered, state.failures),

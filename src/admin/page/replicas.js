@@ -65,7 +65,7 @@ export function body({ status: { replicas } }) {
         : ["", "", "", ""]),
     ],
   }));
-  return table("Replicas", ["Replica", { label: "Status", kind: "third" }, "Mode and version", { label: "Client connections", kind: "num" }, { label: "Memory in use", kind: "num" }, { label: "Limits refreshed", kind: "num" }], rows);
+  return table("Replicas", ["Replica", { label: "Status", kind: "third" }, "Mode and version", { label: "Client connections", kind: "num" }, { label: "Memory in use", kind: "num" }, { label: "Limits refreshed", kind: "num" }], rows, { isDense: true });
 }
 
 function state(replica) {

@@ -105,7 +105,7 @@ export function refusedNow(state) {
   const groups = now(state.recent);
   if (!groups.length) return null;
   const diverted = groups.slice(MOST).reduce((sum, group) => sum + group.diverted_records, 0);
-  const rest = diverted ? `. The others include ${count(diverted, "diverted record")}.` : null;
+  const rest = diverted ? `. The others include ${count(diverted, "diverted record")} since each began.` : null;
   return el("ul", { class: "groups", "aria-live": "off" },
     refusalsOnDisplay(state).map((group) => groupLine(group, state.refusalsById.get(group.last_id))),
     groups.length > MOST ? el("li", {}, link("refusals", {}, `View all ${number(groups.length)} refusal groups`), rest) : null);

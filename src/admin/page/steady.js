@@ -65,13 +65,14 @@ export function newerButton(refusals, key) {
 
 /**
  * Updates the page, and then scrolls the first card on the screen back to its place. The browser's
- * own anchoring would hold the content above that card instead.
+ * own anchoring would hold the content above that card instead. A page that the reader has not
+ * scrolled stays at its top.
  * @param {() => void} update
  * @returns {void}
  */
 export function keepCardInPlace(update) {
   const card = [...document.querySelectorAll("ol.refusals > li")].find((node) => node.getBoundingClientRect().bottom > 0);
-  const top = card && isReached(card) ? card.getBoundingClientRect().top : null;
+  const top = card && scrollY > 0 && isReached(card) ? card.getBoundingClientRect().top : null;
   update();
   if (top !== null && card?.isConnected) scrollBy(0, card.getBoundingClientRect().top - top);
 }

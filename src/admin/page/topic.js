@@ -39,7 +39,7 @@ export function body({ topics, sizes, refusals, state }, { name, params, width }
   }
   const nearShare = state.status?.near_limit ?? 1;
   const here = `topics/${encodeURIComponent(name)}`;
-  const failed = failedBatches(state.failures.filter((failure) => failure.topic === name || failure.name === name));
+  const failed = failedBatches(state, (failure) => failure.topic === name || failure.name === name);
   return [
     facts(topic),
     failed,

@@ -9,6 +9,7 @@ import { filters, input, labelled, select } from "./fields.js";
 import { isProbe } from "./harm.js";
 import { now } from "./recent.js";
 import { whose } from "./replicas.js";
+import { refusalsOnDisplay } from "./state.js";
 import { count, forwarded, number, size } from "./words.js";
 
 export const label = "Topics";
@@ -42,10 +43,11 @@ export function body({ topics, state }, { params }) {
   const blocked = new Set(state.claims?.held.map(({ topic }) => topic));
   const failing = new Set(state.failures.filter((failure) => failure.is_failing).map(({ topic }) => topic));
   const tooSmall = new Set(misaligned(state.families).map(({ topic }) => topic));
+  const alerted = new Set(refusalsOnDisplay(state).map(({ topic }) => topic));
   // A topic's most harmful group comes last, so its position is the one that the map keeps.
   const harm = new Map(now(state.recent).reverse().map((group, i) => [group.topic, i + 1]));
   const all = topics.topics.map((topic) => ({ ...topic, isBlocked: blocked.has(topic.topic), isFailing: failing.has(topic.topic),
-    isTooSmall: tooSmall.has(topic.topic), harm: harm.get(topic.topic) ?? 0, gates: gates(topic, nearShare) }));
+    hasAlert: alerted.has(topic.topic), isTooSmall: tooSmall.has(topic.topic), harm: harm.get(topic.topic) ?? 0, gates: gates(topic, nearShare) }));
   const found = all.filter(matches(params)).sort(order(params.get("order")));
   const pages = Math.max(1, Math.ceil(found.length / PAGE));
   const page = Math.min(pages, Math.max(1, Number(params.get("page")) || 1));
@@ -125,7 +127,8 @@ function urgency(topic) {
   // A family member is meant to accept the records that it reports.
   const refused = oversized(topic) - (topic.is_exempt ? topic.batches?.observed ?? 0 : 0);
   const nearest = Math.max(0, ...topic.gates.map((gate) => Math.min(1, gate.share ?? 0)));
-  return (topic.isFailing ? 2e9 : 0) + (topic.isBlocked ? 1e9 : 0) + 100 * topic.harm + (refused > 0 ? 10 + Math.log10(1 + refused) : 0) + nearest + (topic.batches ? 0.001 : 0);
+  const alert = topic.hasAlert ? 2e8 : topic.isTooSmall ? 1e8 : 0;
+  return (topic.isFailing ? 2e9 : 0) + (topic.isBlocked ? 1e9 : 0) + alert + 100 * topic.harm + (refused > 0 ? 10 + Math.log10(1 + refused) : 0) + nearest + (topic.batches ? 0.001 : 0);
 }
 
 function pager(page, pages, params) {

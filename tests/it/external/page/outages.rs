@@ -2,6 +2,8 @@
 //! `tests/browser/outages.mjs`.
 
 use std::fs;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use sizegate_test_support::admin::move_partition;
 use sizegate_test_support::store_link::{Condition, StoreLink};
@@ -33,6 +35,20 @@ fn scan(sizegate: &Sizegate, topic: &str) -> i16 {
     )[0]
 }
 
+/// Checks the page while a producer keeps failing, because a failure counts for only a minute.
+fn check_failing(sizegate: &Sizegate, phase: &str, topic: &str, place: &str) {
+    let (done, waiting) = mpsc::channel::<()>();
+    std::thread::scope(|threads| {
+        threads.spawn(move || {
+            while waiting.recv_timeout(Duration::from_secs(15)) == Err(RecvTimeoutError::Timeout) {
+                assert_eq!(scan(sizegate, topic), 19);
+            }
+        });
+        let _done = done;
+        check_page(sizegate, phase, 10, &[("topic", topic), ("place", place)]);
+    });
+}
+
 #[test]
 fn a_broken_store_is_named_in_every_view_until_it_works_again() {
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
@@ -58,12 +74,7 @@ fn a_broken_store_is_named_in_every_view_until_it_works_again() {
     fs::rename(&store, &away).unwrap();
     fs::write(&store, "").unwrap();
     assert_eq!(scan(&sizegate, &topic), 19);
-    check_page(
-        &sizegate,
-        "store",
-        6,
-        &[("topic", &topic), ("place", &place)],
-    );
+    check_failing(&sizegate, "store", &topic, &place);
     fs::remove_file(&store).unwrap();
     fs::rename(&away, &store).unwrap();
     eventually(HANG_TIMEOUT, "the store works", || {
@@ -92,12 +103,7 @@ fn a_side_topic_without_a_leader_is_named_in_every_view_until_it_has_one() {
     assert_eq!(scan(&sizegate, "logs"), 0);
     kafka.shut_down(second);
     assert_eq!(scan(&sizegate, "logs"), 19);
-    check_page(
-        &sizegate,
-        "side",
-        6,
-        &[("topic", "logs"), ("place", "oversized")],
-    );
+    check_failing(&sizegate, "side", "logs", "oversized");
     kafka.restart(second);
     eventually(HANG_TIMEOUT, "the side topic works", || {
         (scan(&sizegate, "logs") == 0).then_some(())
@@ -126,7 +132,8 @@ fn slow_and_killed_replicas_make_every_view_incomplete_and_a_slow_own_address_do
         (status["replicas"].as_array()?.len() == 2).then_some(())
     });
     own.set(Condition::Stalled);
-    check_page(&here, "ownAddress", 1, &[]);
+    let _elsewhere = connect(&there, "elsewhere", "librdkafka", "2.16.1");
+    check_page(&here, "ownAddress", 3, &[("topic", &topic)]);
     let pid = there.process().pid().to_string();
     let config = config.display().to_string();
     check_page(

@@ -43,7 +43,7 @@ fn browse(kafka: &Kafka, file: &str, fillers: usize, checks: usize) {
 #[test]
 fn explain_answers_the_question_in_the_form_and_the_address() {
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
-    browse(&kafka, "questions.mjs", 0, 10);
+    browse(&kafka, "questions.mjs", 0, 12);
 }
 
 #[test]
@@ -70,5 +70,5 @@ fn the_lists_rank_like_the_alerts_and_stay_in_place() {
     let kafka = Kafka::start(LATEST_KAFKA, KafkaOptions::default());
     let main = kafka.topic("invoices", 1, &[("max.message.bytes", "2000000")]);
     kafka.create_topic(&format!("{}-dlt", main.name), 1, 1, &[]);
-    browse(&kafka, "steadiness.mjs", 1, 12);
+    browse(&kafka, "steadiness.mjs", 1, 16);
 }
