@@ -1,5 +1,7 @@
 //! Summarises the problems and failures of a replica, or of all replicas, in one word.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -21,8 +23,7 @@ pub(super) enum Health {
 impl Health {
     /// Returns the health of this replica.
     pub(super) fn of(status: &StatusView, problems: &[Problem]) -> Self {
-        let is_broken = problems.iter().any(|it| it.is_urgent)
-            || status.failures.iter().any(|it| it.is_failing);
+        let is_broken = !reasons(status, problems).is_empty();
         Self::new(status.why_not_ready.is_empty(), is_broken)
     }
 
@@ -48,6 +49,17 @@ impl Health {
             (true, false) => Self::Ready,
         }
     }
+}
+
+/// Lists why a replica is not ready or, if it is, why it is degraded.
+pub(super) fn reasons<'a>(status: &'a StatusView, problems: &[Problem]) -> Vec<&'a str> {
+    if !status.why_not_ready.is_empty() {
+        return status.why_not_ready.iter().map(String::as_str).collect();
+    }
+    let failing = status.failures.iter().filter(|it| it.is_failing);
+    let mut titles = BTreeSet::from_iter(failing.map(|it| it.title.as_str()));
+    titles.extend(problems.iter().filter(|it| it.is_urgent).map(|it| it.title));
+    titles.into_iter().collect()
 }
 
 /// Adds `health` to each replica in a merged status. The overall health changes from ready to

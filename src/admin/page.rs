@@ -10,8 +10,8 @@ use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use sizegate_advice::explain::client_names;
-use sizegate_proxy::Readiness;
 
+use super::health::Health;
 use crate::version::VERSION;
 
 /// The page's Content Security Policy. It allows only same-origin scripts, styles and images, none
@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = files![
     "fields.js",
     "harm.js",
     "icon.svg",
+    "library.js",
     "lingering.js",
     "main.js",
     "morph.js",
@@ -118,8 +119,8 @@ const PATHS: [(&str, &str); 14] = [
     ),
 ];
 
-/// Renders the HTML. Without JavaScript, it still shows the readiness and the list of endpoints.
-pub(super) fn index(readiness: &Readiness) -> String {
+/// Renders the HTML. Without JavaScript, it still shows this replica's health and the list of endpoints.
+pub(super) fn index(health: Health, reasons: &[&str]) -> String {
     let paths: String = PATHS
         .iter()
         .map(|(path, description)| {
@@ -131,19 +132,18 @@ pub(super) fn index(readiness: &Readiness) -> String {
         .replace("{{version}}", VERSION)
         .replace("{{paths}}", &paths)
         .replace("{{clients}}", &client_names().join(" "))
-        .replace("{{readiness}}", &readiness_html(readiness))
+        .replace("{{health}}", &health_html(health, reasons))
 }
 
-fn readiness_html(readiness: &Readiness) -> String {
-    if readiness.is_ready() {
-        return "<p>Ready: clients are served.</p>".into();
-    }
-    let why: String = readiness
-        .why_not
-        .iter()
-        .map(|why| format!("<li>{}</li>", escaped(why)))
-        .collect();
-    format!("<p>Not ready:</p><ul>{why}</ul>")
+fn health_html(health: Health, reasons: &[&str]) -> String {
+    let words = match health {
+        Health::Ready => return "<p>Ready: clients are served.</p>".into(),
+        Health::Degraded => "Degraded",
+        Health::NotReady => "Not ready",
+        Health::Unknown => "Status unknown",
+    };
+    let items = reasons.iter().map(|it| format!("<li>{}</li>", escaped(it)));
+    format!("<p>{words}:</p><ul>{}</ul>", items.collect::<String>())
 }
 
 /// Serves a static file.
@@ -181,8 +181,7 @@ mod tests {
 
     #[test]
     fn readiness_reasons_are_html_escaped() {
-        let why = "<script>alert('x')</script>\"&amp;".to_owned();
-        let page = index(&Readiness { why_not: vec![why] });
+        let page = index(Health::NotReady, &["<script>alert('x')</script>\"&amp;"]);
         assert!(
             page.contains(
                 "<li>&lt;script&gt;alert(&#39;x&#39;)&lt;/script&gt;&quot;&amp;amp;</li>"
@@ -198,16 +197,14 @@ mod tests {
 
     #[test]
     fn the_page_shows_the_readiness_state() {
-        assert!(index(&Readiness::default()).contains("Ready: clients are served."));
-        let page = index(&Readiness {
-            why_not: vec!["no broker was reached".into()],
-        });
+        assert!(index(Health::Ready, &[]).contains("Ready: clients are served."));
+        let page = index(Health::NotReady, &["no broker was reached"]);
         assert!(page.contains("Not ready:") && page.contains("<li>no broker was reached</li>"));
     }
 
     #[test]
     fn every_template_placeholder_is_replaced() {
-        assert!(!index(&Readiness::default()).contains("{{"));
+        assert!(!index(Health::Ready, &[]).contains("{{"));
     }
 
     #[test]

@@ -1,16 +1,21 @@
 //! Describes the problems of one replica, each with its next step, for `/api/v1/status`.
 
 use serde::Serialize;
+use sizegate_cluster::DegradationCause;
 use sizegate_protocol::text::{counted, rfc3339};
+use sizegate_telemetry::BlockedPartition;
 
 use super::status::StatusView;
+
+/// The maximum number of further blocked partitions that a problem lists.
+const MAX_ITEMS: usize = 5;
 
 /// A problem that needs attention.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Problem {
     /// Whether something is already broken, rather than at risk.
     pub is_urgent: bool,
-    title: &'static str,
+    pub title: &'static str,
     text: String,
     /// The next step.
     advice: String,
@@ -56,7 +61,9 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
             .iter()
             .map(|why| Problem::urgent("Not ready", why, &check)),
     );
-    if !plane.is_up {
+    // A replica may run without a login on purpose. The next problem lists the consequences.
+    let cause = status.degraded.as_ref().map(|off| off.cause);
+    if !plane.is_up && cause != Some(DegradationCause::NoLogin) {
         let error = plane
             .error
             .as_ref()
@@ -115,12 +122,24 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
             .iter()
             .map(|text| Problem::minor("ACLs are missing", text, "")),
     );
-    found.extend(
-        status
-            .warnings
-            .iter()
-            .map(|text| Problem::urgent("Warning", text, &check)),
-    );
+    let conditions = &status.conditions;
+    if let Some(text) = &conditions.bootstrap_disagreement {
+        found.push(Problem::urgent("Warning", text, &check));
+    }
+    if let Some(text) = &conditions.cluster_change {
+        found.push(Problem::minor("Warning", text, &check));
+    }
+    found.extend(blocked(&conditions.blocked, command));
+    if let Some(at) = conditions.certificate_expired_at {
+        found.push(Problem {
+            at: Some(rfc3339(at)),
+            ..Problem::urgent(
+                "The listener's certificate expired",
+                "Clients that verify it cannot connect",
+                "Replace the files of `listener.tls.cert_file` and `listener.tls.key_file`. No restart is needed.",
+            )
+        });
+    }
     if status.memory_waits > 0 {
         let text = format!("{} since startup", counted(status.memory_waits, "time"));
         found.push(Problem::minor(
@@ -130,4 +149,22 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
         ));
     }
     found
+}
+
+/// Describes the partition that has waited longest, and lists some of the others.
+fn blocked(all: &[BlockedPartition], command: impl Fn(&str) -> String) -> Option<Problem> {
+    let describe = |it: &BlockedPartition| {
+        let place = format!("{}-{} at offset {}", it.topic, it.partition, it.offset);
+        format!("{place}: {}", it.cause)
+    };
+    let (first, others) = all.split_first()?;
+    let record = format!("{} {} {}", first.topic, first.partition, first.offset);
+    let advice = format!(
+        "Remove that cause, or restore the object that {} names.",
+        command(&format!("claim inspect {record}"))
+    );
+    Some(Problem {
+        items: others.iter().take(MAX_ITEMS).map(describe).collect(),
+        ..Problem::urgent("Consumers cannot move on", &describe(first), &advice)
+    })
 }

@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 use sizegate_protocol::text::as_rfc3339;
 use sizegate_protocol::vocabulary::StoreOperation;
+use sizegate_telemetry::BlockedPartition;
 
 /// The status of this replica.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -42,6 +43,22 @@ pub struct StatusView {
     pub failures: Vec<FailureView>,
     /// The arguments that point a command at this proxy's configuration.
     pub command_arguments: String,
+    /// The facts that only the list of problems shows.
+    #[serde(skip)]
+    pub conditions: Conditions,
+}
+
+/// The states that have no field of their own in the API.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Conditions {
+    /// The description of a bootstrap server that belongs to another cluster.
+    pub bootstrap_disagreement: Option<String>,
+    /// The description of the last change of the cluster's id.
+    pub cluster_change: Option<String>,
+    /// The partitions that will not move on by themselves, longest wait first.
+    pub blocked: Vec<BlockedPartition>,
+    /// The time at which the listener's own certificate expired, if it has.
+    pub certificate_expired_at: Option<SystemTime>,
 }
 
 /// The state of the control plane, which reads topics and limits from the cluster.
@@ -103,8 +120,10 @@ pub struct FailureView {
     pub cause: String,
     /// The next step.
     pub advice: String,
-    /// Whether the failure has not ended yet.
+    /// Whether the failure has recurred within a minute, or its cause is known to persist.
     pub is_failing: bool,
+    /// Whether the failure no longer counts, although nothing shows that it has ended.
+    pub is_untried: bool,
     /// Whether writes fail. Otherwise, reads do.
     pub is_write: bool,
     /// The store operation; `None` for batches.
@@ -115,6 +134,8 @@ pub struct FailureView {
     pub client_id: Option<String>,
     /// The client's library, `name/version`; `None` for a store operation.
     pub software: Option<String>,
+    /// The error with which the last batch was answered; `None` for a store operation.
+    pub error_code: Option<i16>,
     /// The number of failed batches.
     pub batches: u64,
     /// The time of the last failure.

@@ -1,7 +1,7 @@
 //! Describes each failure and its next step, so that `/api/v1/status` and `explain` use the same
 //! text.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use sizegate_advice::explain::Outage;
 use sizegate_config::Config;
@@ -13,14 +13,8 @@ use sizegate_telemetry::{Fault, SideTopicFault};
 use super::failures::{Evidence, Failure, State, failures};
 use crate::admin::{FailureKind, FailureView};
 
-/// Describes every failure, including those that have ended.
-pub(super) fn failure_views(shared: &Shared, config: &Config) -> Vec<FailureView> {
-    let failures = failures(shared);
-    failures.iter().map(|it| view(it, shared, config)).collect()
-}
-
-/// Describes the failures that still affect producers.
-pub(super) fn outages(shared: &Shared, config: &Config) -> Vec<Outage> {
+/// Describes the failures that affect producers, unless they have ended.
+pub(super) fn outages(shared: &Shared, config: &Config, now: SystemTime) -> Vec<Outage> {
     let outage = |failure: &Failure| {
         let FailureView {
             name,
@@ -28,25 +22,28 @@ pub(super) fn outages(shared: &Shared, config: &Config) -> Vec<Outage> {
             cause,
             advice,
             topic,
+            is_failing,
             ..
         } = view(failure, shared, config);
-        let age = age_text(failure.last_at.elapsed().unwrap_or_default());
+        let age = age_text(failure.age);
         Outage {
             dependency: failure.fault.dependency(),
             subject: format!("the {}", subject(&failure.fault, &name)),
             report: format!("{title}. Cause: {cause}. Last failure: {age} ago. {advice}"),
             topic,
             cause,
+            is_failing,
         }
     };
-    failures(shared)
-        .iter()
-        .filter(|it| it.state == State::Failing && it.is_write())
-        .map(outage)
-        .collect()
+    let mut open = failures(shared, config, now);
+    open.retain(|it| it.state.is_open() && it.is_write());
+    // An answer reports each part's first outage.
+    open.sort_by_key(|it| it.state != State::Failing);
+    open.iter().map(outage).collect()
 }
 
-fn view(failure: &Failure, shared: &Shared, config: &Config) -> FailureView {
+/// Describes a failure for the status.
+pub(super) fn view(failure: &Failure, shared: &Shared, config: &Config) -> FailureView {
     let (kind, name) = match &failure.fault {
         Fault::Store(store) => (FailureKind::Store, address(*store, config)),
         Fault::SideTopic(name, _) => (FailureKind::SideTopic, name.to_string()),
@@ -60,11 +57,13 @@ fn view(failure: &Failure, shared: &Shared, config: &Config) -> FailureView {
         cause: failure.cause.clone(),
         advice: advice(&failure.fault, shared.commands.sizegate_arguments()),
         is_failing: failure.state == State::Failing,
+        is_untried: failure.state == State::Untried,
         is_write: failure.is_write(),
         operation: None,
         topic: None,
         client_id: None,
         software: None,
+        error_code: None,
         batches: 0,
         last_at: failure.last_at,
     };
@@ -74,11 +73,13 @@ fn view(failure: &Failure, shared: &Shared, config: &Config) -> FailureView {
             topic,
             client_id,
             software,
+            error_code,
             count,
         } => {
             view.topic = Some(topic.clone());
             view.client_id = Some(client_id.clone());
             view.software = Some(software.clone());
+            view.error_code = Some(*error_code);
             view.batches = *count;
         }
     }
@@ -109,13 +110,18 @@ fn title(failure: &Failure, name: &str) -> String {
         (State::Failing, Fault::SettingsUnread(_)) => "cannot be read",
         (State::Failing, Fault::NoMemory) => "is exhausted",
         (State::Failing, _) => "is failing",
+        (State::Untried, Fault::NoMemory) => "was exhausted, and has not been needed since",
+        (State::Untried, _) => "has failed, and has not been tried since",
+        (State::Succeeded, Fault::NoMemory) => "was exhausted, but a later write succeeded",
         (State::Succeeded, _) => "has failed, but a later write succeeded",
-        (State::Disproved, Fault::SettingsUnread(_)) => "could not be read, but that has ended",
-        (State::Disproved, Fault::NoMemory) => "was exhausted, but that has ended",
-        (State::Disproved, Fault::SideTopic(_, SideTopicFault::Missing)) => {
+        (State::Repaired | State::Unused, Fault::SettingsUnread(_)) => {
+            "could not be read, but that has ended"
+        }
+        (State::Repaired, Fault::SideTopic(_, SideTopicFault::Missing)) => {
             "was missing, but now exists"
         }
-        (State::Disproved, _) => "has failed, but has been repaired",
+        (State::Repaired, _) => "has failed, but has been repaired",
+        (State::Unused, _) => "has failed, but is no longer needed",
     };
     format!("The {} {predicate}", subject(&failure.fault, name))
 }

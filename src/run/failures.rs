@@ -1,23 +1,21 @@
 //! Decides what is failing. The status, the page's alerts and `explain` only show the result.
 //!
-//! | Part | Its failure ends when |
-//! |---|---|
-//! | A store | it accepts a write, a request of the failing operation succeeds there, or offloading ends |
-//! | A side topic | it accepts a write, or the control plane finds that the cause is gone |
-//! | A topic's settings | the control plane reads them, or finds that the topic is gone |
-//! | Memory | no batch has failed for lack of it for [`MEMORY_QUIET_TIME`] |
+//! One rule ends every failure. A successful write or a visible repair ends it at once. Otherwise,
+//! it stops counting after [`QUIET_TIME`] without a recurrence, unless its cause is seen to persist.
 
 use std::time::{Duration, SystemTime};
 
 use sizegate_cluster::Cluster;
+use sizegate_config::{Config, Mode};
+use sizegate_policy::Policy;
 use sizegate_policy::settings::SettingsLookup;
 use sizegate_protocol::vocabulary::StoreOperation;
 use sizegate_proxy::Shared;
 use sizegate_telemetry::{FailedRequest, FailedWrite, Fault, SideTopicFault};
 
-/// The time without a failed batch after which a shortage of memory has ended. Producers retry
-/// within seconds.
-const MEMORY_QUIET_TIME: Duration = Duration::from_mins(1);
+/// The time without a recurrence after which a failure no longer counts. Clients retry within
+/// seconds.
+const QUIET_TIME: Duration = Duration::from_mins(1);
 
 /// A failure of one part, for one topic and client or for one store operation.
 pub(super) struct Failure {
@@ -25,6 +23,8 @@ pub(super) struct Failure {
     pub cause: String,
     pub evidence: Evidence,
     pub last_at: SystemTime,
+    /// The time since `last_at`.
+    pub age: Duration,
     pub state: State,
 }
 
@@ -34,6 +34,7 @@ pub(super) enum Evidence {
         topic: String,
         client_id: String,
         software: String,
+        error_code: i16,
         count: u64,
     },
     Requests(StoreOperation),
@@ -42,12 +43,40 @@ pub(super) enum Evidence {
 /// The state of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// Nothing shows that the part works again.
+    /// The failure is recent, or its cause persists.
     Failing,
+    /// The failure has not recurred, but nothing shows that the part works again.
+    Untried,
     /// The part has accepted a write since the failure.
     Succeeded,
     /// No write has tested the part, but the cause is gone.
-    Disproved,
+    Repaired,
+    /// The topic was deleted, or its rules no longer use the part.
+    Unused,
+}
+
+/// What the proxy can see of a fault's cause.
+enum Cause {
+    Persists,
+    Gone,
+    Unknown,
+}
+
+impl State {
+    /// Returns the state of a failure that no write has ended.
+    fn of(is_used: bool, cause: Cause, age: Duration) -> Self {
+        match cause {
+            _ if !is_used => Self::Unused,
+            Cause::Gone => Self::Repaired,
+            Cause::Unknown if age >= QUIET_TIME => Self::Untried,
+            Cause::Unknown | Cause::Persists => Self::Failing,
+        }
+    }
+
+    /// Returns whether nothing shows that the failure has ended.
+    pub(super) const fn is_open(self) -> bool {
+        matches!(self, Self::Failing | Self::Untried)
+    }
 }
 
 impl Failure {
@@ -58,32 +87,62 @@ impl Failure {
             Evidence::Batches { .. } | Evidence::Requests(StoreOperation::Put)
         )
     }
+}
 
-    fn of_batches(write: FailedWrite, cluster: &Cluster) -> Self {
-        let age = write.last_at.elapsed().unwrap_or_default();
+/// The proxy's state at one time.
+struct Observer<'a> {
+    cluster: &'a Cluster,
+    policy: &'a Policy,
+    is_enforcing: bool,
+    now: SystemTime,
+}
+
+/// Lists the failed batches, newest first, and then the stores' failed operations.
+pub(super) fn failures(shared: &Shared, config: &Config, now: SystemTime) -> Vec<Failure> {
+    let observer = Observer {
+        cluster: &shared.cluster,
+        policy: &shared.policy.load(),
+        is_enforcing: config.mode == Mode::Enforce,
+        now,
+    };
+    let writes = shared.failed_writes.list().into_iter();
+    let requests = shared.metrics.claims().failed_requests().into_iter();
+    writes
+        .map(|write| observer.of_batches(write))
+        .chain(requests.map(|request| observer.of_request(request)))
+        .collect()
+}
+
+impl Observer<'_> {
+    fn of_batches(&self, write: FailedWrite) -> Failure {
+        let age = self.now.duration_since(write.last_at).unwrap_or_default();
         let state = if write.has_succeeded {
             State::Succeeded
-        } else if is_disproved(&write.fault, age, cluster) {
-            State::Disproved
         } else {
-            State::Failing
+            State::of(self.is_used(&write), self.cause(&write), age)
         };
-        Self {
+        Failure {
             fault: write.fault,
             cause: write.cause,
             evidence: Evidence::Batches {
                 topic: write.topic.to_string(),
                 client_id: write.client_id,
                 software: write.software,
+                error_code: write.error_code,
                 count: write.batches,
             },
             last_at: write.last_at,
+            age,
             state,
         }
     }
 
-    fn of_request(request: FailedRequest) -> Self {
-        Self {
+    fn of_request(&self, request: FailedRequest) -> Failure {
+        let age = self.now.duration_since(request.at).unwrap_or_default();
+        let mut rules = self.policy.rules().iter();
+        let is_used = request.operation != StoreOperation::Put
+            || rules.any(|rule| rule.offloading().is_some());
+        Failure {
             fault: Fault::Store(request.store),
             cause: format!(
                 "{} requests fail with a {} error",
@@ -91,52 +150,55 @@ impl Failure {
             ),
             evidence: Evidence::Requests(request.operation),
             last_at: request.at,
-            state: State::Failing,
+            age,
+            state: State::of(is_used, Cause::Unknown, age),
         }
+    }
+
+    /// Returns whether the topic's next large record may need the part that has failed.
+    fn is_used(&self, write: &FailedWrite) -> bool {
+        let topic = &write.topic;
+        let is_deleted = self.cluster.topic(topic).is_none() && self.is_refreshed_since(write);
+        let offloads = self.policy.may_offload(topic).is_some();
+        let side_topics = self.policy.side_topics_in_use(topic);
+        let is_needed = match &write.fault {
+            Fault::Store(_) => offloads,
+            Fault::SideTopic(name, _) => side_topics.contains(&**name),
+            Fault::SettingsUnread(_) | Fault::NoMemory => offloads || !side_topics.is_empty(),
+        };
+        self.is_enforcing && is_needed && !is_deleted
+    }
+
+    fn cause(&self, write: &FailedWrite) -> Cause {
+        let cluster = self.cluster;
+        let persists = match &write.fault {
+            Fault::SideTopic(name, SideTopicFault::Missing) => Some(cluster.topic(name).is_none()),
+            Fault::SideTopic(name, SideTopicFault::Compacted) => cluster.settings(name).compacts(),
+            Fault::SideTopic(_, SideTopicFault::Refused) if cluster.lacks_login() => Some(true),
+            Fault::SettingsUnread(name) => Some(!match cluster.topic(name) {
+                Some(topic) if !matches!(topic.settings(), SettingsLookup::Denied(_)) => {
+                    is_since(topic.limits_age(), write)
+                }
+                // No batch waits for the settings of a topic that is gone or denied.
+                _ => self.is_refreshed_since(write),
+            }),
+            Fault::Store(_)
+            | Fault::NoMemory
+            | Fault::SideTopic(_, SideTopicFault::Refused | SideTopicFault::Unavailable) => None,
+        };
+        match persists {
+            Some(true) => Cause::Persists,
+            Some(false) => Cause::Gone,
+            None => Cause::Unknown,
+        }
+    }
+
+    fn is_refreshed_since(&self, write: &FailedWrite) -> bool {
+        is_since(self.cluster.status().refresh_age, write)
     }
 }
 
-/// Lists the failed batches, newest first, and then the stores' failing operations.
-pub(super) fn failures(shared: &Shared) -> Vec<Failure> {
-    let policy = shared.policy.load();
-    let mut writes = shared.failed_writes.list();
-    // Omit the parts that are unused since a reload, because no write will ever end their failures.
-    writes.retain(|write| match &write.fault {
-        Fault::SideTopic(name, _) => policy.is_own_topic(name),
-        Fault::Store(_) => policy.may_offload(&write.topic).is_some(),
-        Fault::SettingsUnread(_) | Fault::NoMemory => true,
-    });
-    let batches = writes
-        .into_iter()
-        .map(|write| Failure::of_batches(write, &shared.cluster));
-    let mut requests = shared.metrics.claims().failed_requests();
-    let offloads = policy
-        .rules()
-        .iter()
-        .any(|rule| rule.offloading().is_some());
-    requests.retain(|request| offloads || request.operation != StoreOperation::Put);
-    batches
-        .chain(requests.into_iter().map(Failure::of_request))
-        .collect()
-}
-
-/// Returns whether the proxy knows that the cause of a fault of this age is gone.
-fn is_disproved(fault: &Fault, age: Duration, cluster: &Cluster) -> bool {
-    let is_later = |read_age: Option<Duration>| read_age.is_some_and(|it| it < age);
-    match fault {
-        Fault::SideTopic(name, SideTopicFault::Missing) => cluster.topic(name).is_some(),
-        Fault::SideTopic(name, SideTopicFault::Compacted) => {
-            cluster.settings(name).compacts() == Some(false)
-        }
-        Fault::SettingsUnread(name) => match cluster.topic(name) {
-            Some(topic) if !matches!(topic.settings(), SettingsLookup::Denied(_)) => {
-                is_later(topic.limits_age())
-            }
-            // No batch waits for the settings of a topic that is gone or denied.
-            _ => is_later(cluster.status().refresh_age),
-        },
-        Fault::NoMemory => age >= MEMORY_QUIET_TIME,
-        Fault::Store(_)
-        | Fault::SideTopic(_, SideTopicFault::Refused | SideTopicFault::Unavailable) => false,
-    }
+/// Returns whether a read of this age is later than a failure.
+fn is_since(read_age: Option<Duration>, write: &FailedWrite) -> bool {
+    read_age.is_some_and(|age| age < write.last_at.elapsed().unwrap_or_default())
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
@@ -21,6 +21,7 @@ use crate::tcp::TcpStream;
 use crate::tls;
 use crate::tls::TlsConfigError;
 use crate::tls::errors::{TlsPeer, tls_reason};
+use crate::tls::expiry::first_expires_at;
 use crate::tls::read_ahead::ReadAhead;
 
 /// The timeout for a PROXY protocol header or a TLS handshake, which bounds how long a silent peer
@@ -31,8 +32,23 @@ const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// all of them.
 #[derive(Clone)]
 pub struct Acceptor {
-    tls: Option<Arc<ArcSwap<ServerConfig>>>,
+    tls: Option<Arc<ArcSwap<LoadedTls>>>,
     proxy_protocol: Option<Arc<ProxyProtocol>>,
+}
+
+/// The content of the PEM files.
+struct LoadedTls {
+    config: Arc<ServerConfig>,
+    expires_at: Option<SystemTime>,
+}
+
+impl LoadedTls {
+    fn read(tls: &ServerTls) -> Result<Self, TlsConfigError> {
+        Ok(Self {
+            config: tls::server(tls)?,
+            expires_at: first_expires_at(&tls.identity.cert_file),
+        })
+    }
 }
 
 /// The reason why an accepted connection could not be set up.
@@ -53,7 +69,7 @@ impl Acceptor {
     pub fn new(tls: Option<&ServerTls>) -> Result<Self, TlsConfigError> {
         let tls = match tls {
             None => None,
-            Some(tls) => Some(Arc::new(ArcSwap::from(tls::server(tls)?))),
+            Some(tls) => Some(Arc::new(ArcSwap::from_pointee(LoadedTls::read(tls)?))),
         };
         Ok(Self {
             tls,
@@ -72,9 +88,14 @@ impl Acceptor {
     /// effect.
     pub fn reload(&self, tls: Option<&ServerTls>) -> Result<(), TlsConfigError> {
         if let (Some(config), Some(tls)) = (&self.tls, tls) {
-            config.store(tls::server(tls)?);
+            config.store(Arc::new(LoadedTls::read(tls)?));
         }
         Ok(())
+    }
+
+    /// Returns the expiry of the listener's own certificate, without the CAs in its file.
+    pub fn expires_at(&self) -> Option<SystemTime> {
+        self.tls.as_ref()?.load().expires_at
     }
 
     /// Consumes the PROXY protocol header of a trusted peer, if it sends one, and returns the
@@ -108,7 +129,7 @@ impl Acceptor {
         let Some(config) = &self.tls else {
             return Ok(Stream::Plain(tcp, None));
         };
-        let acceptor = TlsAcceptor::from(config.load_full());
+        let acceptor = TlsAcceptor::from(Arc::clone(&config.load().config));
         let handshake = async {
             if let Some(protocol) = plaintext_protocol(&tcp).await? {
                 return Err(AcceptError::Plaintext(protocol));

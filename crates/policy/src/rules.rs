@@ -242,6 +242,20 @@ impl Policy {
             .collect()
     }
 
+    /// Like [`Policy::side_topics`], with the one that a family member inherits, and without those
+    /// of rules that only observe.
+    pub fn side_topics_in_use(&self, topic: &str) -> BTreeSet<String> {
+        let rules = self.rules_for_some_clients(topic);
+        let diverting = rules.filter(|rule| rule.action != Action::Observe);
+        let for_some = diverting.filter_map(|rule| side_topic(rule.side_topic.as_deref()?, topic));
+        let policy = self.for_topic(topic);
+        let for_all = match policy.action {
+            Action::Observe => None,
+            _ => policy.side_topic.as_deref().map(str::to_owned),
+        };
+        for_some.chain(for_all).collect()
+    }
+
     /// Resolves a topic's policy, including its families. Rules that apply only to some clients are
     /// ignored.
     pub fn for_topic(&self, topic: &str) -> TopicPolicy {

@@ -14,7 +14,7 @@ use sizegate_protocol::vocabulary::{Dependency, StoreKind};
 use crate::refusal_entry::MAX_FIELD_BYTES;
 
 const MAX_ENTRIES: usize = 100;
-const MAX_CAUSE_BYTES: usize = 512;
+pub(crate) const MAX_CAUSE_BYTES: usize = 512;
 
 /// The way in which a [`Dependency`] has failed. It determines the advice, and when the failure
 /// counts as resolved.
@@ -68,6 +68,8 @@ pub struct FailedBatch<'a> {
     pub client_id: &'a str,
     /// The client library, `name/version`, or an empty string.
     pub software: &'a str,
+    /// The error with which the batch is answered.
+    pub error_code: i16,
 }
 
 /// The batches of one topic and client that failed because of the same dependency.
@@ -83,6 +85,8 @@ pub struct FailedWrite {
     pub software: String,
     /// The cause of the last failure.
     pub cause: String,
+    /// The error with which the last batch was answered.
+    pub error_code: i16,
     /// The number of batches.
     pub batches: u64,
     /// The time of the last failure.
@@ -118,16 +122,18 @@ impl FailedWrites {
             client_id: client_id.to_owned(),
             software: first_bytes(batch.software, MAX_FIELD_BYTES).to_owned(),
             cause: first_bytes(batch.cause, MAX_CAUSE_BYTES).to_owned(),
+            error_code: batch.error_code,
             batches,
             last_at: SystemTime::now(),
             has_succeeded: false,
         });
     }
 
-    /// Records a successful write to a store or a side topic.
+    /// Records a successful write to a store or a side topic. Each such write has also had memory.
     pub fn succeeded(&self, dependency: &Dependency) {
         for entry in self.0.lock().iter_mut() {
-            entry.has_succeeded = entry.has_succeeded || entry.fault.dependency() == *dependency;
+            entry.has_succeeded |=
+                entry.fault == Fault::NoMemory || entry.fault.dependency() == *dependency;
         }
     }
 
@@ -148,6 +154,7 @@ mod tests {
             topic: &"orders".into(),
             client_id,
             software: "",
+            error_code: 19,
         });
     }
 

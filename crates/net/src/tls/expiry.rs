@@ -1,6 +1,7 @@
 //! Reads the expiry of certificates (`validity.notAfter`, RFC 5280).
 
 use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sizegate_config::read_certificates;
 use x509_parser::certificate::X509CertificateParser;
@@ -12,6 +13,12 @@ use x509_parser::time::ASN1Time;
 pub(crate) fn expires_at(file: &Path) -> Option<u64> {
     let certificates = read_certificates(file).ok()?;
     certificates.iter().filter_map(|der| not_after(der)).min()
+}
+
+/// Returns the expiry of the first certificate in a PEM file, which is its owner's.
+pub(crate) fn first_expires_at(file: &Path) -> Option<SystemTime> {
+    let seconds = not_after(read_certificates(file).ok()?.first()?)?;
+    UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
 }
 
 /// Returns the expiry of a DER certificate in seconds since the Unix epoch, or `None` if it is

@@ -75,6 +75,19 @@ pub struct HeldView {
     pub seconds: u64,
 }
 
+/// A partition whose consumers will wait until an operator acts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BlockedPartition {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset that consumers are waiting for.
+    pub offset: i64,
+    /// The reason.
+    pub cause: String,
+}
+
 /// The statistics of one store operation.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct StoreView {
@@ -186,6 +199,29 @@ impl ClaimMetrics {
         });
         held.truncate(MAX_LISTED);
         held
+    }
+
+    /// Lists the partitions with a lasting hold, each at its first such offset. The longest wait
+    /// comes first, and there are at most 100.
+    pub fn blocked_partitions(&self) -> Vec<BlockedPartition> {
+        let held = self.held.lock();
+        let mut lasting = Vec::new();
+        for (position, hold) in held.iter().filter(|(_, hold)| !hold.is_expired()) {
+            if let Some(cause) = &hold.lasting_cause {
+                lasting.push((position, hold.since, cause));
+            }
+        }
+        lasting.sort_unstable();
+        lasting.dedup_by_key(|((topic, partition, _), ..)| (topic, partition));
+        lasting.sort_by_key(|(_, since, _)| *since);
+        let listed = lasting.into_iter().take(MAX_LISTED);
+        let views = listed.map(|((topic, partition, offset), _, cause)| BlockedPartition {
+            topic: topic.to_string(),
+            partition: *partition,
+            offset: *offset,
+            cause: cause.to_string(),
+        });
+        views.collect()
     }
 
     /// Returns the statistics of each store operation that has been used.

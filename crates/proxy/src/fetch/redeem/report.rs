@@ -22,15 +22,11 @@ pub(super) fn update_holds(
     let metrics = shared.metrics.claims();
     let is_any_held = metrics.is_any_held();
     let mut is_blocked = partition.opened.too_large_at.is_some();
-    if let Some(offset) = partition.opened.too_large_at
-        && metrics.hold((Arc::clone(&topic.name), partition.opened.key.1, offset))
-    {
+    if let Some(offset) = partition.opened.too_large_at {
+        let at = (Arc::clone(&topic.name), partition.opened.key.1, offset);
         let text = "the batch may contain tickets and decompresses to more than a quarter of memory.budget: raise it";
         let failure = Failure::new(FailureClass::Config, "BatchTooLarge", text);
-        shared.redeem_log.log_held(
-            (&topic.name, partition.opened.key.1, offset),
-            failure.log_fields(),
-        );
+        report_hold(shared, &at, &Obstacle::lasting(failure));
     }
     for ticket in &partition.tickets {
         let at = (
@@ -38,13 +34,9 @@ pub(super) fn update_holds(
             ticket.id.partition,
             ticket.id.offset,
         );
-        if let Some(failure) = blocked_by(shared, ticket) {
+        if let Some(obstacle) = blocked_by(shared, ticket) {
             is_blocked = true;
-            if metrics.hold_because(at.clone(), &failure.code) {
-                shared
-                    .redeem_log
-                    .log_held((&at.0, at.1, at.2), failure.log_fields());
-            }
+            report_hold(shared, &at, &obstacle);
         } else if is_any_held && is_delivered(ticket) && metrics.release_hold(&at) {
             shared.redeem_log.log_released((&at.0, at.1, at.2));
         }
@@ -52,20 +44,55 @@ pub(super) fn update_holds(
     is_blocked
 }
 
-fn blocked_by(shared: &Shared, ticket: &ChosenTicket) -> Option<Failure> {
-    match &ticket.state {
-        TicketState::Resolved(Resolution::Held(failure)) | TicketState::Unverifiable(failure) => {
-            Some(failure.clone())
+/// The reason why a record cannot be delivered.
+struct Obstacle {
+    failure: Failure,
+    /// Whether waiting will not remove it.
+    is_lasting: bool,
+}
+
+impl Obstacle {
+    const fn lasting(failure: Failure) -> Self {
+        Self {
+            failure,
+            is_lasting: true,
         }
-        TicketState::Reading(waiting) => waiting.last_failure().or_else(|| {
-            let fallbacks = shared.claims.as_ref()?.fallbacks();
-            let error = fallbacks.last_error(&ticket.id)?;
-            Some(Failure::new(
-                FailureClass::Config,
-                "FallbackNotWritten",
-                error,
-            ))
-        }),
+    }
+
+    const fn passing(failure: Failure) -> Self {
+        Self {
+            failure,
+            is_lasting: false,
+        }
+    }
+}
+
+fn report_hold(shared: &Shared, at: &(Arc<str>, i32, i64), obstacle: &Obstacle) {
+    let metrics = shared.metrics.claims();
+    let failure = &obstacle.failure;
+    if metrics.hold_because(at.clone(), &failure.code) {
+        let position = (&*at.0, at.1, at.2);
+        shared.redeem_log.log_held(position, failure.log_fields());
+    }
+    if obstacle.is_lasting {
+        metrics.mark_lasting(at, &failure.without_urls());
+    }
+}
+
+fn blocked_by(shared: &Shared, ticket: &ChosenTicket) -> Option<Obstacle> {
+    match &ticket.state {
+        TicketState::Resolved(Resolution::Held(failure)) => {
+            Some(Obstacle::lasting(failure.clone()))
+        }
+        TicketState::Unverifiable(failure) => Some(Obstacle::passing(failure.clone())),
+        TicketState::Reading(waiting) => {
+            if let Some(failure) = waiting.last_failure() {
+                return Some(Obstacle::passing(failure));
+            }
+            let error = shared.claims.as_ref()?.fallbacks().last_error(&ticket.id)?;
+            let failure = Failure::new(FailureClass::Config, "FallbackNotWritten", error);
+            Some(Obstacle::lasting(failure))
+        }
         TicketState::Resolved(_) | TicketState::WritingFallback => None,
     }
 }

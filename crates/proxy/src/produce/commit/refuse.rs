@@ -52,11 +52,6 @@ impl Evaluator {
             partition, client, ..
         } = batch;
         let obstacle = obstacle(measured);
-        if let Some((error, side_topic)) = obstacle.as_ref().zip(topic.policy.side_topic.as_ref())
-            && let Some(fault) = error.fault(side_topic)
-        {
-            self.note_failed_write(fault, topic, client, &error.cause());
-        }
         let is_transient = obstacle.as_ref().is_some_and(DivertError::is_retriable);
         // No client resends a batch after POLICY_VIOLATION.
         let is_policy = violation.limit.gate == Gate::Codec;
@@ -69,6 +64,11 @@ impl Evaluator {
         } else {
             error_code_of(measured, &violation, is_loop, client)
         };
+        if let Some((error, side_topic)) = obstacle.as_ref().zip(topic.policy.side_topic.as_ref())
+            && let Some(fault) = error.fault(side_topic)
+        {
+            self.note_failed_write(fault, topic, client, &error.cause(), error_code);
+        }
         let fails_whole = is_loop || is_noticed_too_late(measured, &violation, client);
         let flagged = flagged_records(error_code, fails_whole, header, &violation, client);
         let metrics = topic.refusal_metrics(&self.shared);
@@ -231,7 +231,8 @@ impl Evaluator {
                 let failure = Failure::new(FailureClass::Transient, "SettingsUnread", &advice);
                 log.log_failure(&topic.name, outcome, failure.log_fields());
                 let cause = "no broker has reported the topic's retention to sizegate";
-                self.note_failed_write(Fault::SettingsUnread(unread), topic, batch.client, cause);
+                let fault = Fault::SettingsUnread(unread);
+                self.note_failed_write(fault, topic, batch.client, cause, NOT_ENOUGH_REPLICAS);
                 let text = format!(
                     "sizegate: the batch's values were not offloaded, because {problem}; retry the request"
                 );
@@ -239,7 +240,8 @@ impl Evaluator {
             }
             OffloadError::Failed(fault, failure) => {
                 log.log_failure(&topic.name, outcome, failure.log_fields());
-                self.note_failed_write(fault, topic, batch.client, &failure.without_urls());
+                let cause = failure.without_urls();
+                self.note_failed_write(fault, topic, batch.client, &cause, NOT_ENOUGH_REPLICAS);
                 let text = format!(
                     "sizegate: the batch is too large to store in Kafka, and its values could not be written to the \
                      object store in time ({}); retry the request",
@@ -256,6 +258,7 @@ impl Evaluator {
         topic: &TopicHandle,
         client: &ClientInfo,
         cause: &str,
+        error_code: i16,
     ) {
         self.shared.failed_writes.failed(FailedBatch {
             fault,
@@ -263,6 +266,7 @@ impl Evaluator {
             topic: &topic.name,
             client_id: client.client_id_text(),
             software: &client.software_text(),
+            error_code,
         });
     }
 
