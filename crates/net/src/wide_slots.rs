@@ -4,31 +4,27 @@
 //! A large buffer is called wide, a bounded one narrow, and a slot is the permission to have a wide
 //! one.
 //!
-//! A connection to a distant broker takes a slot with its first large response. It gains far more
-//! from it than a near one, which therefore only borrows a slot: after its narrow buffer has
-//! limited its rate, and while no broker is distant. If a broker that has never been near appears
-//! later and finds no free slot, the borrowed ones are recalled, and their connections must close.
-//! No slot is lent again, so that a process disconnects its consumers at most once.
+//! A connection to a distant broker takes any free slot with its first large response. A near one
+//! gains far less. It takes a slot only after its narrow buffer has limited its rate, and while
+//! more than half of the slots, rounded down, are free.
 //!
 //! Invariant: a connection keeps its slot until it is dropped. TCP cannot withdraw a window that it
 //! has offered, so a socket that was narrowed again would drop packets, and stall for up to half a
 //! minute.
 
-mod distances;
-
-use std::sync::{Arc, Once, OnceLock};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use sizegate_config::describe_wide_slots;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-pub use self::distances::Brokers;
-use self::distances::{DISTANT_ROUND_TRIP, Distances};
-use crate::connector::Connector;
 use crate::socket_buffers::{MAX_WIDE_BYTES, least_round_trip, widen};
 use crate::stream::Stream;
 
+/// The round trip from which a broker is distant. Availability zones of one region are about 2 ms
+/// apart.
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(5);
 /// The round trip below which a connection needs no slot, as on loopback: a narrow buffer then
 /// carries over 700 MB/s.
 const MIN_ROUND_TRIP: Duration = Duration::from_micros(250);
@@ -39,20 +35,13 @@ const SAMPLE_BYTES: u64 = 6 << 20;
 const SAMPLE_RESPONSES: u32 = 2;
 /// The fraction of a narrow buffer that one round trip carries, as measured in `benches/README.md`.
 const WINDOW_SHARE: f64 = 0.85;
-/// The time for recalled connections to close, which takes one Fetch and at most two seconds. After
-/// it, a distant connection without a slot causes the usual warning.
-const RECALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The slots of a process.
 #[derive(Debug)]
 pub struct WideSlots {
-    free: Arc<Semaphore>,
+    free: Arc<AtomicUsize>,
     count: usize,
     narrow_bytes: u64,
-    distances: Distances,
-    /// Each borrowed slot holds a clone.
-    loans: Arc<()>,
-    recalled_at: OnceLock<Instant>,
     warning: Once,
 }
 
@@ -76,9 +65,19 @@ pub enum ReceiveWindow {
 pub struct Slot {
     /// The buffer's maximum size.
     bytes: usize,
-    /// Present if a near connection has borrowed the slot.
-    loan: Option<Arc<()>>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
+}
+
+/// The right to one slot, which is freed on drop.
+#[derive(Debug)]
+struct Permit {
+    free: Arc<AtomicUsize>,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.free.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 /// The large responses that a connection has started to read since a point in time.
@@ -106,66 +105,40 @@ impl ReceiveWindow {
 }
 
 impl WideSlots {
-    /// Creates `count` slots for the sockets of `connector`, whose receive buffers have
-    /// `narrow_bytes`.
-    pub fn new(count: u64, narrow_bytes: u64, connector: Connector) -> Self {
-        let count = usize::try_from(count)
-            .unwrap_or(usize::MAX)
-            .min(Semaphore::MAX_PERMITS);
+    /// Creates `count` slots for sockets whose receive buffers have `narrow_bytes`.
+    pub fn new(count: u64, narrow_bytes: u64) -> Self {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
         Self {
-            free: Arc::new(Semaphore::new(count)),
+            free: Arc::new(AtomicUsize::new(count)),
             count,
             narrow_bytes,
-            distances: Distances::new(connector),
-            loans: Arc::new(()),
-            recalled_at: OnceLock::new(),
             warning: Once::new(),
         }
     }
 
     /// Returns the number of slots that are taken.
     pub fn in_use(&self) -> usize {
-        self.count.saturating_sub(self.free.available_permits())
-    }
-
-    /// Learns a broker's distance from a client's new connection to it.
-    pub fn on_connected(&self, node_id: i32, stream: &Stream) {
-        self.distances.note_handshake(node_id, stream);
-    }
-
-    /// Returns whether a connection must close, because a distant one needs its slot.
-    #[inline]
-    pub fn is_recalled(&self, window: &ReceiveWindow) -> bool {
-        let is_borrowed = matches!(window, ReceiveWindow::Wide(slot) if slot.loan.is_some());
-        is_borrowed && self.recalled_at.get().is_some()
+        self.count.saturating_sub(self.free.load(Ordering::Relaxed))
     }
 
     /// Widens a narrow socket if a response of `response_bytes` exceeds its buffer and the
-    /// connection qualifies for a free slot. Calls `on_recall` if every connection must now check
-    /// [`WideSlots::is_recalled`].
+    /// connection qualifies for a free slot.
     #[inline]
-    pub fn offer(
-        &self,
-        window: &mut ReceiveWindow,
-        stream: &Stream,
-        response_bytes: usize,
-        brokers: impl FnOnce() -> Brokers,
-        on_recall: impl FnOnce(),
-    ) {
+    pub fn offer(&self, window: &mut ReceiveWindow, stream: &Stream, response_bytes: usize) {
         let response_bytes = response_bytes as u64;
         if response_bytes <= self.narrow_bytes {
             return;
         }
         match window {
             ReceiveWindow::Narrow => {
-                *window = self.decide(stream, None, response_bytes, brokers, on_recall)
+                *window = self.decide(stream, None, response_bytes)
             }
             ReceiveWindow::Near(sample) if !sample.is_complete() => {
                 sample.bytes = sample.bytes.saturating_add(response_bytes);
                 sample.responses = sample.responses.saturating_add(1);
             }
             ReceiveWindow::Near(sample) => {
-                *window = self.decide(stream, Some(*sample), response_bytes, brokers, on_recall);
+                *window = self.decide(stream, Some(*sample), response_bytes);
             }
             ReceiveWindow::Fixed | ReceiveWindow::Wide(..) => {}
         }
@@ -179,33 +152,18 @@ impl WideSlots {
         stream: &Stream,
         sample: Option<Sample>,
         response_bytes: u64,
-        brokers: impl FnOnce() -> Brokers,
-        on_recall: impl FnOnce(),
     ) -> ReceiveWindow {
         let round_trip = match least_round_trip(stream.tcp()) {
             Some(round_trip) if round_trip >= MIN_ROUND_TRIP => round_trip,
             _ => return ReceiveWindow::Fixed,
         };
         if round_trip >= DISTANT_ROUND_TRIP {
-            if let Some(node_id) = brokers().own {
-                self.distances.note_distant(node_id);
-                if self.needs_recall_for(node_id) {
-                    self.recall_loans(round_trip, on_recall);
-                    return ReceiveWindow::Narrow;
-                }
-            }
             return self.claim_for_distant(stream, round_trip);
         }
         if sample.is_some_and(|sample| self.has_buffer_limited(sample, round_trip))
-            && self.recalled_at.get().is_none()
-            && self.free.available_permits() > 0
-            && self.distances.are_all_near(&brokers().live)
-            && let Ok(permit) = Arc::clone(&self.free).try_acquire_owned()
+            && let Some(permit) = self.take_slot(self.count / 2)
         {
-            let loan = Some(Arc::clone(&self.loans));
-            return self
-                .widen(stream, permit, loan)
-                .unwrap_or(ReceiveWindow::Fixed);
+            return self.widen(stream, permit).unwrap_or(ReceiveWindow::Fixed);
         }
         ReceiveWindow::Near(Sample {
             since: Instant::now(),
@@ -221,35 +179,17 @@ impl WideSlots {
         sample.since.elapsed().as_secs_f64() <= 2.0 * min_seconds
     }
 
-    /// Returns whether only borrowed slots keep a connection to this distant broker from having
-    /// one, and a recall can still free them.
-    fn needs_recall_for(&self, node_id: i32) -> bool {
-        if self
-            .recalled_at
-            .get()
-            .is_some_and(|at| at.elapsed() >= RECALL_TIMEOUT)
-        {
-            return false;
-        }
-        let has_loans = Arc::strong_count(&self.loans) > 1;
-        has_loans && self.free.available_permits() == 0 && !self.distances.was_ever_near(node_id)
-    }
-
-    fn recall_loans(&self, round_trip: Duration, on_recall: impl FnOnce()) {
-        let were_recalled = self.recalled_at.set(Instant::now()).is_err();
-        if were_recalled {
-            return;
-        }
-        tracing::info!(
-            "a consumer of a broker {} ms away needs a wide slot, so the consumers of near brokers that hold one must \
-             reconnect unless they have used acks=0, and get none until a restart (see docs/performance.md#socket-buffers)",
-            round_trip.as_millis()
-        );
-        on_recall();
+    /// Takes a slot if more than `reserved` are free.
+    fn take_slot(&self, reserved: usize) -> Option<Permit> {
+        let take = |free: usize| free.checked_sub(1).filter(|left| *left >= reserved);
+        let taken = self.free.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        taken.is_ok().then(|| Permit {
+            free: Arc::clone(&self.free),
+        })
     }
 
     fn claim_for_distant(&self, stream: &Stream, round_trip: Duration) -> ReceiveWindow {
-        let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() else {
+        let Some(permit) = self.take_slot(0) else {
             self.warning.call_once(|| {
                 let cause = format!("none of the {} wide slots is free", self.count);
                 let slots = describe_wide_slots();
@@ -258,7 +198,7 @@ impl WideSlots {
             });
             return ReceiveWindow::Narrow;
         };
-        let Some(window) = self.widen(stream, permit, None) else {
+        let Some(window) = self.widen(stream, permit) else {
             self.warning.call_once(|| {
                 let cause = "this kernel cannot give a socket a wide slot";
                 self.warn(round_trip, cause, "use Linux 5.14 or later, or set");
@@ -272,13 +212,11 @@ impl WideSlots {
     fn widen(
         &self,
         stream: &Stream,
-        permit: OwnedSemaphorePermit,
-        loan: Option<Arc<()>>,
+        permit: Permit,
     ) -> Option<ReceiveWindow> {
         let bytes = widen(stream.tcp(), self.narrow_bytes, MAX_WIDE_BYTES)?;
         Some(ReceiveWindow::Wide(Slot {
             bytes,
-            loan,
             _permit: permit,
         }))
     }

@@ -31,12 +31,6 @@ impl Cluster {
         Arc::clone(&self.0.control_plane.topology.changed).notified_owned()
     }
 
-    /// Completes every future of [`Cluster::next_change`], so that each session checks whether it
-    /// may continue.
-    pub fn wake_sessions(&self) {
-        self.0.control_plane.topology.changed.notify_waiters();
-    }
-
     /// Returns the cached address at which clients' connections reach a broker.
     pub fn node_address(&self, node_id: i32) -> Option<HostPort> {
         let topology = self.0.control_plane.topology.lock();

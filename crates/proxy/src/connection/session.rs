@@ -44,8 +44,6 @@ pub(crate) struct Session {
     route_watch: RouteWatch,
     /// Whether the session is draining because its broker has changed its address.
     is_at_old_address: bool,
-    /// Whether the session is draining to free its wide slot.
-    is_slot_recalled: bool,
     peers: Peers,
 }
 
@@ -114,7 +112,6 @@ impl Session {
             shutdown: Box::pin(shutdown.cancelled_owned()),
             route_watch,
             is_at_old_address: false,
-            is_slot_recalled: false,
             peers: Peers::default(),
         }
     }
@@ -144,9 +141,6 @@ impl Session {
                 Ok(false) => break,
             }
         }
-        if self.link.upstream.is_slot_recalled(&self.link.ctx.shared) {
-            self.follow_recall();
-        }
         // A client that has half-closed and a drain both wait until every response is written to
         // its last byte.
         if self.requests.is_ending(&self.link) && self.waiting_on() == WaitingOn::Nothing {
@@ -174,18 +168,6 @@ impl Session {
             self.requests.drain(&self.link);
         }
         Ok(())
-    }
-
-    /// Starts a drain to free the wide slot, unless the client has used `acks=0`, whose records a
-    /// close could lose. A drain reads no further requests, so it starts only once the broker has
-    /// answered. A client that starts to use `acks=0` during a long Fetch is then noticed.
-    #[cold]
-    fn follow_recall(&mut self) {
-        let is_answered = matches!(self.waiting_on(), WaitingOn::Client | WaitingOn::Nothing);
-        if is_answered && self.link.ctx.client_kind != ClientKind::NotWaiting {
-            self.is_slot_recalled = true;
-            self.requests.drain(&self.link);
-        }
     }
 
     /// Charges the session's state to the budget. The topic cache only saves time, so it is dropped
@@ -339,7 +321,6 @@ impl Session {
         let Link { ctx, out, .. } = &self.link;
         let close = match close {
             Close::Shutdown if self.is_at_old_address => Close::PortReassigned,
-            Close::Shutdown if self.is_slot_recalled => Close::SlotRecalled,
             close => login::refine_close(ctx.login, close),
         };
         if ctx.shared.cluster.knows_frame_limit(ctx.node_id) {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sizegate_cluster::ClusterSession;
 use sizegate_config::HostPort;
-use sizegate_net::{Brokers, ReceiveWindow, Stream, deadline_in};
+use sizegate_net::{ReceiveWindow, Stream, deadline_in};
 use sizegate_protocol::wire::api::FrameHead;
 
 use super::bootstrap::{self, Connected};
@@ -191,17 +191,8 @@ impl Upstream {
     #[inline]
     pub(super) fn on_fetch_response(&mut self, frame_bytes: usize, shared: &Shared) {
         if let (Some(slots), Connection::Open(stream)) = (&shared.wide_slots, &self.connection) {
-            let brokers = || brokers_seen_from(self.address.as_ref(), shared);
-            let on_recall = || shared.cluster.wake_sessions();
-            slots.offer(&mut self.window, stream, frame_bytes, brokers, on_recall);
+            slots.offer(&mut self.window, stream, frame_bytes);
         }
-    }
-
-    /// Returns whether a connection to a distant broker needs this one's wide slot.
-    #[inline]
-    pub(super) fn is_slot_recalled(&self, shared: &Shared) -> bool {
-        let slots = shared.wide_slots.as_ref();
-        slots.is_some_and(|slots| slots.is_recalled(&self.window))
     }
 
     /// Returns the capacity of the socket's receive buffer, if it is a wide one.
@@ -268,11 +259,6 @@ impl Upstream {
                 broker = %connected.address,
                 "connected to a broker"
             );
-            if let Some(slots) = &ctx.shared.wide_slots
-                && let Some(node_id) = ctx.shared.cluster.node_id_at(&connected.address)
-            {
-                slots.on_connected(node_id, &connected.stream);
-            }
             self.connection = Connection::Open(connected.stream);
             self.address = Some(connected.address);
             self.is_committed = !connected.is_substitute;
@@ -400,16 +386,6 @@ async fn look_up(route: Route, shared: &Shared) -> bool {
 fn address_of(route: Route, shared: &Shared) -> Option<HostPort> {
     let node_id = shared.advertised.resolve(route)?;
     shared.cluster.node_address(node_id)
-}
-
-/// Lists the live brokers, and identifies the one at `address`.
-fn brokers_seen_from(address: Option<&HostPort>, shared: &Shared) -> Brokers {
-    let cluster = &shared.cluster;
-    let node_ids = cluster.node_ids().into_iter();
-    Brokers {
-        own: address.and_then(|address| cluster.node_id_at(address)),
-        live: node_ids.map(|id| (id, cluster.node_address(id))).collect(),
-    }
 }
 
 fn no_such_broker(route: Route, shared: &Shared) -> io::Error {

@@ -2,7 +2,7 @@
 //! cannot have.
 
 use sizegate_config::HostPort;
-use sizegate_net::{Brokers, ReceiveWindow};
+use sizegate_net::ReceiveWindow;
 
 use super::network::{Host, Network, Path};
 use super::time::Clock;
@@ -38,11 +38,6 @@ async fn slots(
                 window,
                 &shared.connector.connect(&broker).await.unwrap(),
                 response_bytes,
-                || Brokers {
-                    own: Some(0),
-                    live: vec![(0, Some(broker.clone()))],
-                },
-                || panic!("no slot is borrowed"),
             );
         }
         *count = slots.in_use();

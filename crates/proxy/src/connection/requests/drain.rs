@@ -1,5 +1,5 @@
-//! Stops reading requests when the proxy shuts down, the session's broker has changed its address,
-//! or its wide slot is recalled.
+//! Stops reading requests when the proxy shuts down, or the session's broker has changed its
+//! address.
 //!
 //! Invariant: a request that has started is completed, and no other one starts. The exception is a
 //! producer with `acks=0`, which will not send its requests again. Those that it has written may

@@ -93,10 +93,6 @@ pub(super) fn is_close_reason_true(run: &Run<'_>, session: &Session) -> bool {
         // clients.
         "address_learned" => has_any_fault(),
         "shutdown" => run.drain_of(session).is_some(),
-        "slot_recalled" => {
-            let joins_at = run.scenario.joins_at();
-            plan.acks != Acks::None && joins_at.is_some_and(|at| session.period().contains(&at))
-        }
         "idle" => {
             let decided_at = session.closed_at.saturating_sub(REPORT_DELAY_MS);
             let last_read_at = session

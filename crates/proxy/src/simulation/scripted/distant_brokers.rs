@@ -1,6 +1,10 @@
-//! Tests that wide sockets count against the memory limit with their real size.
+//! Tests that wide sockets count against the memory limit with their real size, and that the
+//! competition for them closes no connection.
+
+use sizegate_test_support::Random;
 
 use super::*;
+use crate::simulation::history::Sample;
 use crate::simulation::scenario::Operation;
 
 /// Returns a run in which consumers of brokers with this round trip stop reading at once.
@@ -28,16 +32,19 @@ fn stopped_consumers(count: usize, round_trip_ms: u64) -> History {
     })
 }
 
-/// Returns the highest number of sockets that held over 5 MiB at one time.
+/// Returns the number of sockets that hold over 5 MiB.
+fn count_wide(sample: &Sample) -> usize {
+    let sockets = sample.socket_bytes.iter();
+    sockets.filter(|(_, bytes)| *bytes > 5 * MIB).count()
+}
+
+/// Returns the highest number of wide sockets at one time.
 fn wide_sockets(history: &History) -> usize {
-    let counts = history.samples.iter().map(|sample| {
-        sample
-            .socket_bytes
-            .iter()
-            .filter(|(_, bytes)| *bytes > 5 * MIB)
-            .count()
-    });
-    counts.max().unwrap()
+    history.samples.iter().map(count_wide).max().unwrap()
+}
+
+fn wide_sockets_at(history: &History, at: Time) -> usize {
+    count_wide(history.samples.iter().find(|it| it.at >= at).unwrap())
 }
 
 #[test]
@@ -86,55 +93,53 @@ fn a_near_consumer_gets_a_slot_only_if_it_is_faster_than_its_narrow_buffer() {
     assert_eq!(wide_sockets(&near_consumer(30_000_000)), 0);
 }
 
-/// Returns a run in which a distant consumer arrives after 5 s, when three near ones hold every
-/// slot and wait for a slow Fetch. The third starts to produce with `acks=0` at this time.
-fn recall(produces_at: Time) -> History {
+/// Returns a scenario in which near consumers take their slots, and a distant broker then joins,
+/// whose consumers want every slot. Some of the near ones later start to produce with `acks=0`.
+fn competition(seed: u64) -> Scenario {
+    let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let fetch = |max_bytes| RequestPlan::Fetch { max_bytes };
-    let mut near = with_link(200_000_000, client(START, 10, fetch(8_000_000)));
-    near.requests.push((START + 4900, fetch(1000)));
-    let mut also_producing = near.clone();
-    also_producing.acks = Acks::None;
-    also_producing
-        .requests
-        .push((produces_at, produce(1000, 1)));
-    also_producing.requests.sort_by_key(|(at, _)| *at);
-    for consumer in [&mut near, &mut also_producing] {
-        consumer.requests.push((START + 12_000, fetch(1000)));
+    let mut clients = Vec::new();
+    for _ in 0..random.between(2, 4) {
+        let mut near = with_link(200_000_000, client(START, 10, fetch(8_000_000)));
+        near.requests.push((START + 4900, fetch(1000)));
+        if random.choose(&[true, false]) {
+            let produces_at = START + random.between(4950, 8000) as Time;
+            near.acks = Acks::None;
+            near.requests.push((produces_at, produce(1000, 1)));
+        }
+        near.requests.push((START + 12_000, fetch(1000)));
+        clients.push(near);
     }
-    let mut distant = client(START + 5000, 2, fetch(8_000_000));
-    distant.group = 1;
-    distant.requests.push((START + 9000, fetch(8_000_000)));
-    distant.habit = Habit::StopReading {
-        at: START + 8990,
-        duration_ms: 2000,
-    };
+    for _ in 0..random.between(2, 4) {
+        let arrives_at = START + random.between(4500, 7000) as Time;
+        let mut distant = client(arrives_at, 2, fetch(8_000_000));
+        distant.group = 1;
+        distant.requests.push((START + 9000, fetch(8_000_000)));
+        distant.habit = Habit::StopReading {
+            at: START + 8990,
+            duration_ms: 2000,
+        };
+        clients.push(distant);
+    }
     let far = Path {
         delay_ms: 10,
         ..Path::LOCAL
     };
-    passes(&Scenario {
-        clients: vec![near.clone(), near, also_producing, distant],
-        faults: vec![Fault {
-            broker: 0,
-            kind: FaultKind::Slow { delay_ms: 1500 },
-            period: START + 4800..=START + 4950,
-        }],
+    Scenario {
+        clients,
         operations: vec![(START + 4000, Operation::JoinBroker(far))],
         ..Scenario::sidecar()
-    })
+    }
 }
 
 #[test]
-fn near_consumers_give_their_slots_to_a_distant_broker_that_joins_unless_they_use_acks_0() {
-    // The second time is between the recall and the response to the slow Fetch.
-    for produces_at in [START + 3000, START + 5800] {
-        let history = recall(produces_at);
-        let sessions = history.sessions.iter();
-        let recalled = sessions.filter(|session| session.close_reason == "slot_recalled");
-        let mut clients = Vec::from_iter(recalled.map(|session| session.client));
-        clients.sort_unstable();
-        assert_eq!(clients, [0, 1], "{produces_at}");
-        let mut sockets = history.samples.iter().flat_map(|it| &it.socket_bytes);
-        assert!(sockets.any(|(client, bytes)| *client == Some(3) && *bytes > 5 * MIB));
+fn no_connection_is_closed_to_free_a_slot() {
+    for seed in 0..8 {
+        let history = passes(&competition(seed));
+        for session in &history.sessions {
+            assert!(!session.was_disconnected, "seed {seed}: {session:?}");
+        }
+        // Of the distant consumers that have stopped, one has the slot that the near ones have left.
+        assert_eq!(wide_sockets_at(&history, START + 10_500), 1, "seed {seed}");
     }
 }
