@@ -4,9 +4,10 @@
 //! ids and user names may contain any character, so only topic patterns are checked for illegal
 //! ones.
 
-use globset::{Glob, GlobBuilder, GlobMatcher};
+use globset::{Glob, GlobBuilder};
 use regex::Regex;
 use sizegate_protocol::vocabulary::MAX_TOPIC_NAME_BYTES;
+use wildmatch::WildMatch;
 
 /// The placeholder for the main topic's name in the patterns of a family's members.
 pub const MAIN: &str = "{main}";
@@ -81,7 +82,7 @@ impl TopicPattern {
     pub fn compile(&self) -> TopicMatcher<'_> {
         let compiled = match self {
             Self::Exact(name) => Some(Compiled::Exact(name)),
-            Self::Glob(glob) => compile_glob(glob).map(Compiled::Glob),
+            Self::Glob(glob) => Some(Compiled::Glob(WildMatch::new(glob))),
             Self::Regex(_) => Regex::new(&self.to_regex(None)).ok().map(Compiled::Regex),
         };
         TopicMatcher(compiled)
@@ -144,7 +145,7 @@ pub struct TopicMatcher<'a>(Option<Compiled<'a>>);
 #[derive(Debug)]
 enum Compiled<'a> {
     Exact(&'a str),
-    Glob(GlobMatcher),
+    Glob(WildMatch),
     Regex(Regex),
 }
 
@@ -153,7 +154,7 @@ impl TopicMatcher<'_> {
     pub fn matches(&self, topic: &str) -> bool {
         match &self.0 {
             Some(Compiled::Exact(name)) => *name == topic,
-            Some(Compiled::Glob(glob)) => glob.is_match(topic),
+            Some(Compiled::Glob(glob)) => glob.matches(topic),
             Some(Compiled::Regex(regex)) => regex.is_match(topic),
             None => false,
         }
@@ -231,9 +232,9 @@ fn last_line(error: &str) -> String {
         .to_owned()
 }
 
-/// Parses a topic glob, disabling the syntax that `globset` has beyond `*` and `?`: classes,
-/// alternatives, backslash escapes and `**` next to a slash. `?` matches one byte, which is one
-/// character because topic names are ASCII.
+/// Parses a topic glob for a set, disabling the syntax that `globset` has beyond `*` and `?`:
+/// classes, alternatives, backslash escapes and `**` next to a slash. `?` matches one byte, which
+/// is one character because topic names are ASCII.
 pub(crate) fn parse_glob(glob: &str) -> Result<Glob, globset::Error> {
     let mut escaped = String::with_capacity(glob.len());
     for c in glob.chars() {
@@ -244,11 +245,6 @@ pub(crate) fn parse_glob(glob: &str) -> Result<Glob, globset::Error> {
         }
     }
     GlobBuilder::new(&escaped).backslash_escape(false).build()
-}
-
-/// Compiles a topic glob; see [`parse_glob`].
-pub(crate) fn compile_glob(glob: &str) -> Option<GlobMatcher> {
-    parse_glob(glob).ok().map(|glob| glob.compile_matcher())
 }
 
 #[cfg(test)]
@@ -324,12 +320,18 @@ mod tests {
         fn globs_agree_with_the_reference_matcher(parts in vec(select(&PARTS[..]), 0..7)) {
             let (glob, name): (String, String) = parts.into_iter().unzip();
             proptest::prop_assert_eq!(
-                glob_matches(&glob, &name),
+                parse_glob(&glob)?.compile_matcher().is_match(&name),
                 reference(glob.as_bytes(), name.as_bytes()),
-                "topic: {} {}", glob, name
+                "set: {} {}", glob, name
             );
 
             let chars = |text: &str| text.chars().collect::<Vec<_>>();
+            proptest::prop_assert_eq!(
+                glob_matches(&glob, &name),
+                reference(&chars(&glob), &chars(&name)),
+                "topic: {} {}", glob, name
+            );
+
             let client = Regex::new(&NamePattern::Glob(glob.clone()).to_regex())?;
             proptest::prop_assert_eq!(
                 client.is_match(&name),

@@ -130,9 +130,7 @@ impl WideSlots {
             return;
         }
         match window {
-            ReceiveWindow::Narrow => {
-                *window = self.decide(stream, None, response_bytes)
-            }
+            ReceiveWindow::Narrow => *window = self.decide(stream, None, response_bytes),
             ReceiveWindow::Near(sample) if !sample.is_complete() => {
                 sample.bytes = sample.bytes.saturating_add(response_bytes);
                 sample.responses = sample.responses.saturating_add(1);
@@ -182,7 +180,9 @@ impl WideSlots {
     /// Takes a slot if more than `reserved` are free.
     fn take_slot(&self, reserved: usize) -> Option<Permit> {
         let take = |free: usize| free.checked_sub(1).filter(|left| *left >= reserved);
-        let taken = self.free.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let taken = self
+            .free
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         taken.is_ok().then(|| Permit {
             free: Arc::clone(&self.free),
         })
@@ -209,11 +209,7 @@ impl WideSlots {
     }
 
     /// Grows a socket's buffer, unless the kernel cannot.
-    fn widen(
-        &self,
-        stream: &Stream,
-        permit: Permit,
-    ) -> Option<ReceiveWindow> {
+    fn widen(&self, stream: &Stream, permit: Permit) -> Option<ReceiveWindow> {
         let bytes = widen(stream.tcp(), self.narrow_bytes, MAX_WIDE_BYTES)?;
         Some(ReceiveWindow::Wide(Slot {
             bytes,

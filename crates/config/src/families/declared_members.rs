@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use regex::Regex;
 use regex_syntax::hir::HirKind;
+use wildmatch::WildMatch;
 
 use super::topic_index::literal_prefix;
 use super::{DeclaredFamily, TopicIndex};
@@ -33,13 +34,37 @@ pub struct DeclaredMembers {
 }
 
 /// A glob or regular expression, with its main topic in place of `{main}`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct MemberPattern {
     mains: Vec<DeclaredMain>,
     /// Text that every match contains.
     required_text: String,
-    /// Compiled on first use, because a file can have thousands of families.
-    regex: OnceLock<Option<Regex>>,
+    matcher: Matcher,
+}
+
+/// The test of a pattern. A file can have thousands of families, and a compiled regular expression
+/// takes about 40 kB, so a glob has none.
+#[derive(Debug)]
+enum Matcher {
+    Glob(WildMatch),
+    Regex {
+        source: String,
+        /// Compiled on first use.
+        compiled: OnceLock<Option<Regex>>,
+    },
+}
+
+impl Matcher {
+    fn is_match(&self, topic: &str) -> bool {
+        match self {
+            Self::Glob(glob) => glob.matches(topic),
+            Self::Regex { source, compiled } => {
+                // Validation compiled this pattern with a sample name in place of `{main}`.
+                let regex = compiled.get_or_init(|| Regex::new(source).ok());
+                regex.as_ref().is_some_and(|regex| regex.is_match(topic))
+            }
+        }
+    }
 }
 
 impl DeclaredMembers {
@@ -69,7 +94,8 @@ impl DeclaredMembers {
     }
 
     fn add(&mut self, pattern: &TopicPattern, main: DeclaredMain) {
-        let (prefix, required_text) = match pattern {
+        let anchored = pattern.to_regex(Some(&main.topic));
+        let (prefix, required_text, matcher) = match pattern {
             TopicPattern::Exact(name) => {
                 let name = name.replace(MAIN, &main.topic);
                 self.exact.entry(name).or_default().push(main);
@@ -79,22 +105,27 @@ impl DeclaredMembers {
                 let glob = glob.replace(MAIN, &main.topic);
                 let first = glob.split(WILDCARDS).next().unwrap_or_default();
                 let longest = glob.split(WILDCARDS).max_by_key(|text| text.len());
-                (first.to_owned(), longest.unwrap_or_default().to_owned())
+                let longest = longest.unwrap_or_default();
+                let matcher = Matcher::Glob(WildMatch::new(&glob));
+                (first.to_owned(), longest.to_owned(), matcher)
             }
             TopicPattern::Regex(source) => {
                 let source = source.replace(MAIN, &regex::escape(&main.topic));
-                (
-                    literal_prefix(&source),
-                    longest_literal(&source).unwrap_or_default(),
-                )
+                let matcher = Matcher::Regex {
+                    source: anchored.clone(),
+                    compiled: OnceLock::new(),
+                };
+                let longest = longest_literal(&source).unwrap_or_default();
+                (literal_prefix(&source), longest, matcher)
             }
         };
         self.prefix_lengths.insert(prefix.len());
         let patterns = self.by_prefix.entry(prefix).or_default();
-        let known = patterns
-            .entry(pattern.to_regex(Some(&main.topic)))
-            .or_default();
-        known.required_text = required_text;
+        let known = patterns.entry(anchored).or_insert(MemberPattern {
+            mains: Vec::new(),
+            required_text,
+            matcher,
+        });
         known.mains.push(main);
     }
 
@@ -110,13 +141,8 @@ impl DeclaredMembers {
         let lengths = self.prefix_lengths.range(..=topic.len());
         let candidates = lengths.filter_map(|length| self.by_prefix.get(topic.get(..*length)?));
         let mut mains = Vec::new();
-        for (source, pattern) in candidates.flatten() {
-            if !topic.contains(&pattern.required_text) {
-                continue;
-            }
-            // Validation compiled this pattern with a sample name in place of `{main}`.
-            let regex = pattern.regex.get_or_init(|| Regex::new(source).ok());
-            if regex.as_ref().is_some_and(|regex| regex.is_match(topic)) {
+        for pattern in candidates.flat_map(HashMap::values) {
+            if topic.contains(&pattern.required_text) && pattern.matcher.is_match(topic) {
                 mains.extend(pattern.mains.iter().filter(|main| &*main.topic != topic));
             }
         }
@@ -134,4 +160,37 @@ fn longest_literal(source: &str) -> Option<String> {
         _ => None,
     });
     literals.max_by_key(String::len)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::sample::select;
+
+    use super::*;
+
+    /// Pairs of a glob fragment and a name fragment, for the main topic `a.b`. Most pairs match, so
+    /// that many generated names match their glob.
+    #[rustfmt::skip]
+    const PARTS: [(&str, &str); 14] = [
+        ("{main}", "a.b"), ("{main}", "a.b"), ("{main}", "axb"), ("*", ""), ("*", "a"), ("*", "a.b-retry"), ("**", "-"),
+        ("?", "a"), ("?", "é"), ("?", ""), ("-retry", "-retry"), ("-retry", "-Retry"), (".", "."), (".", "b"),
+    ];
+
+    proptest::proptest! {
+        #[test]
+        fn a_glob_matches_the_names_that_its_regular_expression_does(
+            parts in vec(select(&PARTS[..]), 1..6),
+        ) {
+            let (glob, name): (String, String) = parts.into_iter().unzip();
+            let pattern = TopicPattern::Glob(glob.clone());
+            let main = DeclaredMain { topic: "a.b".into(), is_enforced: true };
+            let mut members = DeclaredMembers::default();
+            members.add(&pattern, main);
+            let regex = Regex::new(&pattern.to_regex(Some("a.b")))?;
+            let expected = regex.is_match(&name) && name != "a.b";
+            let is_found = !members.matching(&name).is_empty();
+            proptest::prop_assert_eq!(is_found, expected, "{} {}", glob, name);
+        }
+    }
 }

@@ -1,25 +1,18 @@
 //! Finds the topics that a pattern matches without trying every topic.
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::HashMap;
+use std::cell::OnceCell;
 use std::sync::Arc;
 
-use globset::GlobMatcher;
 use regex::Regex;
+use wildmatch::WildMatch;
 
-use crate::patterns::{MAIN, TopicPattern, WILDCARDS, compile_glob};
-
-/// The maximum number of cached globs. A glob with `{main}` between wildcards differs for every
-/// main topic.
-const MAX_CACHED_GLOBS: usize = 64;
+use crate::patterns::{MAIN, TopicPattern, WILDCARDS};
 
 /// A set of topic names, indexed by prefix and by suffix.
 pub struct TopicIndex<'a> {
     ascending: Vec<&'a Arc<str>>,
     /// Ordered by their reversed bytes. Built lazily, because few patterns need it.
     by_suffix: OnceCell<Vec<&'a Arc<str>>>,
-    /// Compiled globs, by their text from the first wildcard to the last.
-    globs: RefCell<HashMap<String, Option<GlobMatcher>>>,
 }
 
 impl<'a> TopicIndex<'a> {
@@ -31,7 +24,6 @@ impl<'a> TopicIndex<'a> {
         Self {
             ascending,
             by_suffix: OnceCell::new(),
-            globs: RefCell::default(),
         }
     }
 
@@ -68,33 +60,12 @@ impl<'a> TopicIndex<'a> {
         }
     }
 
-    /// Returns the topics that match `glob`. Its literal prefix and suffix are compared directly
-    /// and only the middle is compiled, so a pattern such as `{main}-retry-*` is compiled once
-    /// rather than once per main topic.
     fn matching_glob(&self, glob: &str) -> Vec<&'a Arc<str>> {
-        let is_literal = |c: char| !WILDCARDS.contains(&c);
-        let rest = glob.trim_start_matches(is_literal);
-        let middle = rest.trim_end_matches(is_literal);
-        let prefix = glob.strip_suffix(rest).unwrap_or_default();
-        let suffix = rest.strip_prefix(middle).unwrap_or_default();
-        let candidates = self.candidates(prefix, suffix);
-        if candidates.is_empty() {
-            return Vec::new();
-        }
-        let mut globs = self.globs.borrow_mut();
-        if globs.len() >= MAX_CACHED_GLOBS {
-            globs.clear();
-        }
-        let cached = globs.entry(middle.to_owned());
-        let Some(matcher) = cached.or_insert_with(|| compile_glob(middle)) else {
-            return Vec::new();
-        };
-        let matches = |topic: &&Arc<str>| {
-            let rest = topic.strip_prefix(prefix);
-            rest.and_then(|rest| rest.strip_suffix(suffix))
-                .is_some_and(|middle| matcher.is_match(middle))
-        };
-        candidates.iter().copied().filter(matches).collect()
+        let prefix = glob.split(WILDCARDS).next().unwrap_or_default();
+        let suffix = glob.rsplit(WILDCARDS).next().unwrap_or_default();
+        let matcher = WildMatch::new(glob);
+        let candidates = self.candidates(prefix, suffix).iter().copied();
+        candidates.filter(|topic| matcher.matches(topic)).collect()
     }
 
     /// Returns the topics with `prefix` or those with `suffix`, whichever are fewer.
@@ -160,19 +131,6 @@ mod tests {
         assert_eq!(sorted.candidates("t77-", "").len(), 1);
         assert_eq!(sorted.candidates("t", ".77").len(), 1);
         assert_eq!(literal_prefix(r"t77\.eu-(retry|dlt)-\d+"), "t77.eu-");
-    }
-
-    #[test]
-    fn a_member_glob_is_compiled_once_and_the_cache_is_bounded() {
-        let topics: Vec<Arc<str>> = (0..100).map(|n| format!("x-t{n}-retry-0").into()).collect();
-        let index = TopicIndex::new(&topics);
-        for (glob, max_cached) in [("x-{main}-retry-*", 1), ("*-{main}-*", MAX_CACHED_GLOBS)] {
-            let pattern = TopicPattern::Glob(glob.to_owned());
-            for (n, topic) in topics.iter().enumerate() {
-                assert_eq!(index.matching(&pattern, &format!("t{n}")), [topic]);
-                assert!(index.globs.borrow().len() <= max_cached, "{glob}");
-            }
-        }
     }
 
     proptest::proptest! {

@@ -54,7 +54,10 @@ fn the_reason_for_not_diverting_shows_whether_the_producer_is_idempotent() {
         ("notes=sequenced,not_diverted", Some(true)),
         ("notes=divertible", Some(false)),
     ] {
-        let found = diagnosed(&format!("{} {note} id=0a1b2c", RECORD.replace("TOPIC", "logs")));
+        let found = diagnosed(&format!(
+            "{} {note} id=0a1b2c",
+            RECORD.replace("TOPIC", "logs")
+        ));
         assert_eq!(found.question.producer.idempotent, expected, "{note}");
         assert_eq!(
             found.safest.is_some(),
