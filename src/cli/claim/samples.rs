@@ -182,7 +182,7 @@ impl Sampler<'_> {
             head.offsets.end = head.offsets.end.min(head_end);
             let oldest = self.search(reader, head, true).await?;
             found.extend(oldest.first);
-            if oldest.end >= Some(range.offsets.end) {
+            if oldest.end.is_some_and(|end| end >= range.offsets.end) {
                 found.extend(oldest.last);
                 continue;
             }

@@ -91,7 +91,7 @@ impl<'a> Case<'a> {
 
     /// Returns what the producer and the topic need for large values.
     pub(super) fn needs(&self) -> Needs {
-        let has_several = self.question.records > Some(1);
+        let has_several = self.question.records.is_some_and(|records| records > 1);
         let asked_bytes =
             has_several.then(|| EstimatedRecord::of(self.question).uncompressed_bytes);
         needs(Situation {

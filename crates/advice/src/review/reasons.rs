@@ -233,5 +233,6 @@ fn narrows_bounds(old: Option<Bounds>, new: Option<Bounds>) -> bool {
     };
     let old = old.unwrap_or(UNBOUNDED);
     let Bounds { min, max } = new.unwrap_or(UNBOUNDED);
-    min > old.min || max.unwrap_or(u64::MAX) < old.max.unwrap_or(u64::MAX)
+    let raises_min = min.is_some_and(|new| old.min.is_none_or(|old| new > old));
+    raises_min || max.unwrap_or(u64::MAX) < old.max.unwrap_or(u64::MAX)
 }

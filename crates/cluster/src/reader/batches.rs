@@ -373,7 +373,9 @@ impl Batches<'_> {
         let known_bytes = remaining_bytes.max(self.round_bytes.into());
         let known_bytes = known_bytes.min(max_bytes.into()) as u32;
         // Only the first partition of a request gets a batch that exceeds its limit.
-        let has_large_batches = self.batch_bytes > Some(partition_bytes);
+        let has_large_batches = self
+            .batch_bytes
+            .is_some_and(|bytes| bytes > partition_bytes);
         let expected_bytes = match self.sharing {
             _ if has_large_batches => None,
             Sharing::Many => Some(known_bytes),

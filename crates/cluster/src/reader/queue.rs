@@ -253,7 +253,7 @@ impl<S: Service> Sender<S> {
         // Otherwise, each waiting group would wait for a dead broker in turn.
         let unreachable = self.unreachable.lock().clone();
         if let Some((failure, failed_at)) = unreachable
-            && last_asked_at <= Some(failed_at)
+            && last_asked_at.is_none_or(|at| at <= failed_at)
         {
             return fail_all(replies, &failure);
         }

@@ -89,7 +89,8 @@ pub fn needs(situation: Situation) -> Needs {
         _ => with_margin(bytes),
     });
     // A limit below the size of a batch cannot be the one that has sized it.
-    let known_bytes = limit_bytes.filter(|bytes| Some(*bytes) >= enlarged_bytes);
+    let known_bytes =
+        limit_bytes.filter(|bytes| enlarged_bytes.is_none_or(|enlarged| enlarged <= *bytes));
     Needs {
         rule,
         full_batch_bytes: rule.and(known_bytes.or(assumed_bytes)),

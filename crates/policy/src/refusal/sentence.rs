@@ -140,8 +140,10 @@ fn describe_content(refusal: &RefusalBuilder<'_>, others: &OtherLimits, message:
         return describe_largest(violation, facts, others, message);
     }
     // No other sentence states the size that compression hides in a batch of one record.
-    let hides_size =
-        facts.records == 1 && facts.uncompressed.map(Size::bytes) > Some(facts.wire_bytes);
+    let hides_size = facts.records == 1
+        && facts
+            .uncompressed
+            .is_some_and(|size| size.bytes() > facts.wire_bytes);
     if (hides_size || !others.outlasts_compression)
         && let Some(text) = describe_compression(facts, limit, refusal.library, message)
     {

@@ -141,7 +141,8 @@ fn try_charge_extra_sample(measured: &Measured, now: Instant) -> bool {
     if EXTRA.with_borrow_mut(|extra| extra.take(0, now)) {
         return true;
     }
-    let is_largest = Some(measured.facts.wire_bytes) > measured.topic.metrics.wire_bytes.largest();
+    let largest_bytes = measured.topic.metrics.wire_bytes.largest();
+    let is_largest = largest_bytes.is_none_or(|bytes| bytes < measured.facts.wire_bytes);
     let reserved = if is_largest { 0 } else { RESERVED_SAMPLES };
     (is_largest || has_unusual_average(measured))
         && UNUSUAL.with_borrow_mut(|unusual| unusual.take(reserved, now))

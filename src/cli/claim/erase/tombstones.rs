@@ -156,8 +156,10 @@ impl LatestRecords {
     /// commits.
     fn among(&self, offsets: &BTreeSet<i64>) -> BTreeSet<i64> {
         let open = self.open.values().flatten();
-        let open = open
-            .filter(|(key, offset)| self.committed.get(*key).copied().flatten() < Some(**offset));
+        let open = open.filter(|(key, offset)| {
+            let committed = self.committed.get(*key).copied().flatten();
+            committed.is_none_or(|committed| committed < **offset)
+        });
         let latest = self
             .committed
             .values()

@@ -119,7 +119,11 @@ impl Restored {
             };
             let key = (location.store, location.key);
             let object = self.objects.get(&key);
-            if object.is_some_and(|object| ticket.at_ms > Some(object.erased_through_ms)) {
+            if let Some(object) = object
+                && ticket
+                    .at_ms
+                    .is_some_and(|at_ms| at_ms > object.erased_through_ms)
+            {
                 self.objects.remove(&key);
             }
         });

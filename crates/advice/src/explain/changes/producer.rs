@@ -144,7 +144,8 @@ impl Plan {
         let profile = question.profile();
         let rule = profile.raising_rule(&self.needs)?;
         if self.batches.is_some() {
-            let is_raised = self.needs.full_batch_bytes > Some(profile.default_bytes);
+            let full_bytes = self.needs.full_batch_bytes;
+            let is_raised = full_bytes.is_some_and(|bytes| bytes > profile.default_bytes);
             return is_raised.then(|| {
                 format!(
                     "{rule} If the producer has no large records, make its batches smaller instead."

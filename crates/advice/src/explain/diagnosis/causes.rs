@@ -61,7 +61,8 @@ pub(super) fn list(found: &Found, question: &Question) -> Vec<Cause> {
     if found.gate() == Some(Gate::Frame) && error.record.is_none() {
         let is_batch_small = found
             .number(Field::BatchBytes)
-            .is_some_and(|bytes| Some(bytes) < found.number(Field::LimitBytes));
+            .zip(found.number(Field::LimitBytes))
+            .is_some_and(|(bytes, limit_bytes)| bytes < limit_bytes);
         if is_batch_small {
             causes.clear();
         }

@@ -156,7 +156,7 @@ impl Found {
         let is_of_batches = self
             .gate()
             .is_some_and(|gate| !gate.is_per_record() && gate != Gate::Frame);
-        is_of_batches && self.has(Field::Record) && self.number(Field::Records) > Some(1)
+        is_of_batches && self.has(Field::Record) && self.has_several_records()
     }
 
     /// Returns the size of the largest of several records, if it may be too large on its own.
@@ -214,10 +214,15 @@ impl Found {
         self.text(Field::Gate).and_then(Gate::from_label)
     }
 
+    fn has_several_records(&self) -> bool {
+        self.number(Field::Records)
+            .is_some_and(|records| records > 1)
+    }
+
     /// Returns whether the sizes are those of a whole batch of several records.
     fn is_of_several(&self) -> bool {
         matches!(self.gate(), None | Some(Gate::Batch | Gate::Uncompressed))
-            && self.number(Field::Records) > Some(1)
+            && self.has_several_records()
             && !self.is_alone()
     }
 
@@ -260,7 +265,7 @@ impl Found {
     pub(super) fn is_inexact(&self) -> bool {
         let is_unmeasured = self.has(Field::BatchBytes)
             && !self.has(Field::UncompressedBytes)
-            && (self.number(Field::Records) > Some(1)
+            && (self.has_several_records()
                 || self.is_compressed() && matches!(self.gate(), None | Some(Gate::Batch)));
         let may_be_compressed = self.is_cut && self.gate() == Some(Gate::Batch);
         self.has(Field::AtLeastBytes)

@@ -70,7 +70,9 @@ pub(super) fn too_short(
     let mut values = Vec::new();
     let mut reasons = Vec::new();
     let mut settings = Vec::new();
-    if let Some(origin) = longest(origins).filter(|origin| origin.time_limit() > Some(limit)) {
+    if let Some(origin) = longest(origins)
+        && origin.time_limit().is_some_and(|own| own > limit)
+    {
         for topic in [origin, side] {
             let ms = topic.retention_ms()?;
             values.push(ComparedValue::new(

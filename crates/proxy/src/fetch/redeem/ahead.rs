@@ -96,7 +96,7 @@ impl ReadAhead {
             let last = partition.tickets.last().map(|ticket| ticket.id.offset);
             let key = &partition.opened.key;
             self.started
-                .retain(|it| it.partition != *key || Some(it.offset) > last);
+                .retain(|it| it.partition != *key || last.is_none_or(|last| last < it.offset));
         }
         if claims.handle().values().is_reading_ahead_paused() {
             // The allowance starts from zero after the pause. A full window would exhaust the
@@ -220,9 +220,10 @@ fn upcoming(
         _ => None,
     });
     let later = partition.opened.upcoming.iter();
+    let last = last_chosen.max(last_started);
     opened
         .chain(later.map(|(offset, wanted)| (*offset, wanted)))
-        .filter(move |(offset, _)| Some(*offset) > last_chosen.max(last_started))
+        .filter(move |(offset, _)| last.is_none_or(|last| last < *offset))
 }
 
 #[cfg(test)]

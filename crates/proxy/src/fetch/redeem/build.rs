@@ -150,7 +150,8 @@ pub(super) fn leads_to_more(partition: &ChosenPartition) -> bool {
     let Some(cut) = deliverable_cut(partition) else {
         return false;
     };
-    cut.records > 0 || after_whole_batches(partition, cut) < Some(partition.opened.end_offset)
+    cut.records > 0
+        || after_whole_batches(partition, cut).is_none_or(|next| next < partition.opened.end_offset)
 }
 
 /// Returns the offset after the last whole batch of a cut that has no record to deliver.

@@ -52,7 +52,7 @@ impl BrokerErrors {
     /// it must not take a fast path.
     #[inline]
     pub(crate) fn may_hold(&self, begun: Instant) -> bool {
-        !self.is_empty() && Some(begun) <= self.waited_at
+        !self.is_empty() && self.waited_at.is_some_and(|at| at >= begun)
     }
 
     /// Returns the approximate memory in use.
@@ -126,7 +126,9 @@ impl BrokerErrors {
     /// all if there is none.
     #[cold]
     pub(crate) fn forget_before(&mut self, begun: Option<Instant>) {
-        if begun.is_some_and(|begun| Some(begun) <= self.oldest) {
+        if let Some(begun) = begun
+            && self.oldest.is_some_and(|oldest| oldest >= begun)
+        {
             return;
         }
         for errors in self.topics.values_mut() {

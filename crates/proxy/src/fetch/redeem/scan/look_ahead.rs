@@ -57,7 +57,8 @@ impl Opener<'_> {
                 .parts()
                 .map(|(_, it)| offset_of(&batch, &it))
                 .collect();
-            let from = offsets.partition_point(|offset| Some(*offset) <= last_started);
+            let from =
+                offsets.partition_point(|offset| last_started.is_some_and(|last| last >= *offset));
             let from = u32::try_from(from).unwrap_or(u32::MAX);
             let verifier = &topic.rules.verifier;
             for (record, checked) in
