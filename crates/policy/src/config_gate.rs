@@ -138,7 +138,8 @@ impl<'a> Review<'a> {
                         || !topic_config::breaches(change, governed, None).is_empty()
                 })
         };
-        (self.entries.values())
+        self.entries
+            .values()
             .any(|entry| entry.layers().any(needs_lookup) || self.governs_retention(entry))
     }
 
@@ -281,7 +282,8 @@ impl<'a> Review<'a> {
             // hidden topic may exist.
             let has_no_effect = match change.kind {
                 ConfigRequestKind::Create => self.topic(&change.name).is_some(),
-                _ => (self.cluster)
+                _ => self
+                    .cluster
                     .is_some_and(|it| it.absent.iter().any(|name| **name == *change.name)),
             };
             if has_no_effect || objections.get(&index).is_some_and(Objection::rejects) {

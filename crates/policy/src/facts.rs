@@ -273,7 +273,8 @@ impl ClusterFacts {
             segment_ms: all()
                 .filter_map(|it| it.segment_ms)
                 .max_by_key(Setting::value),
-            cleanup: (all().filter_map(|it| it.cleanup))
+            cleanup: all()
+                .filter_map(|it| it.cleanup)
                 .max_by_key(|it| (it.value().compacts, !it.value().deletes)),
             uses_append_time: None,
         }

@@ -154,7 +154,9 @@ impl Sampler<'_> {
     /// Returns `None` if the shared bytes ran out before anything was read.
     async fn read(&self, readers: &Readers) -> Result<Option<Vec<Sample>>, ReadError> {
         let window_bytes = u32::try_from(self.window_bytes()).unwrap_or(u32::MAX);
-        let mut reader = (readers.open(self.topic).await?)
+        let mut reader = readers
+            .open(self.topic)
+            .await?
             .fetch_bytes(FETCH_BYTES.min(window_bytes))
             .largest_batch(MAX_BATCH_BYTES)
             .retry_time(PARTITION_TIMEOUT);

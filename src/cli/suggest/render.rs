@@ -43,7 +43,9 @@ pub(super) fn yaml(
         format_args!("# {passes}. Future records may be larger, so start in observe mode."),
     );
     if !pattern_rules.is_empty()
-        || (found.values()).any(|found| matches!(found.limits.uncompressed, Proposal::Limit(_)))
+        || found
+            .values()
+            .any(|found| matches!(found.limits.uncompressed, Proposal::Limit(_)))
     {
         line(
             &mut out,

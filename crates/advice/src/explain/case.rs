@@ -48,7 +48,7 @@ impl<'a> Case<'a> {
         }
         let settings_of =
             |name: &str| (facts.topics)(name).map_or(SettingsLookup::Absent, |it| it.settings);
-        let placement = (policy.offload.as_ref()).map(|it| {
+        let placement = policy.offload.as_ref().map(|it| {
             facts
                 .policy
                 .placement_under(it, &question.topic, true, settings_of)

@@ -146,7 +146,7 @@ impl Cluster {
                 |name: &String| Arc::new(Topic::new(name.as_str().into(), Uuid::nil(), false));
             let topics = Vec::from_iter(names.iter().map(topic));
             let outcomes = describe(&mut link, control_plane, &topics, deadline).await?;
-            let denied = (names.iter().zip(outcomes)).filter(|(_, outcome)| {
+            let denied = names.iter().zip(outcomes).filter(|(_, outcome)| {
                 !matches!(outcome, DescribeOutcome::Read | DescribeOutcome::Gone)
             });
             unreadable.extend(denied.map(|(name, _)| name.clone()));

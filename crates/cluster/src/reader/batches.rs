@@ -216,7 +216,9 @@ impl Batches<'_> {
                 }
                 error => {
                     let reader = &mut *self.reader;
-                    (reader.recover(&mut retries, partition, Some(offset), error)).await?;
+                    reader
+                        .recover(&mut retries, partition, Some(offset), error)
+                        .await?;
                 }
             }
         }

@@ -153,8 +153,9 @@ impl Policy {
         let mut of_values = Vec::new();
         if offload.store == StoreKind::Age {
             of_tickets.push(topic.into());
-            let shows_tickets =
-                (self.may_offload(topic)).is_some_and(|it| it.redeem != Redeem::All);
+            let shows_tickets = self
+                .may_offload(topic)
+                .is_some_and(|it| it.redeem != Redeem::All);
             let gets_tickets = |member: &str| shows_tickets || self.trusts_copies(topic, member);
             let declared =
                 self.reachable_members(topic, |_, it| it.membership == Membership::Configured);

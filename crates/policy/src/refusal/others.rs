@@ -52,8 +52,10 @@ impl OtherLimits {
         limits.retain(|limit| !is_same_setting(limit, own));
         limits.sort_by_key(|limit| (limit.gate, limit.value));
         let possible = Vec::from_iter(limits.iter().filter(|it| may_exceed(policy, it, facts)));
-        let forbids_compression =
-            (policy.codecs.as_ref()).is_some_and(|rule| rule.fastest().is_none());
+        let forbids_compression = policy
+            .codecs
+            .as_ref()
+            .is_some_and(|rule| rule.fastest().is_none());
         // Offloading changes the sizes that the other gates see.
         let is_final = policy.offload.is_none();
         let mut exceeded = exceeded(policy, &limits, violation, facts);

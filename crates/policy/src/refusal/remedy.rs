@@ -349,7 +349,10 @@ fn codec_remedy(refusal: &RefusalBuilder<'_>, rule: &CodecRule) -> String {
 fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool {
     let violation = &refusal.violation;
     let notes = &refusal.notes;
-    if (refusal.policy).is_some_and(|it| it.exceeds_offload_maximum(violation)) {
+    if refusal
+        .policy
+        .is_some_and(|it| it.exceeds_offload_maximum(violation))
+    {
         message.notes.insert(Note::OffloadMax);
         let text = format!("Values above the rule's {OFFLOAD_MAX_BYTES} are not offloaded.");
         message.push(Role::Rewriting, text);
@@ -361,7 +364,8 @@ fn write_offloading(refusal: &RefusalBuilder<'_>, message: &mut Message) -> bool
     let offloads = refusal.policy.is_some_and(|it| it.offload.is_some())
         && refusal.enforcement == Enforcement::Refused
         && refusal.codecs.is_none()
-        && !(notes.iter())
+        && !notes
+            .iter()
             .any(|note| matches!(note, RefusalNote::OldFormat | RefusalNote::Outlives(_)));
     if !offloads {
         return false;

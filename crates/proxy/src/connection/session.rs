@@ -174,7 +174,7 @@ impl Session {
     /// when memory is low.
     fn account(&mut self) {
         let link = &mut self.link;
-        (link.handlers.produce).forget_errors(
+        link.handlers.produce.forget_errors(
             || self.requests.arriving_since(),
             || self.requests.is_caught_up(),
         );

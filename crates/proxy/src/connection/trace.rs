@@ -130,8 +130,11 @@ impl Trace {
             traced.stage != Stage::Decided
                 && traced.head.is_some_and(|it| it.api_key == api::PRODUCE)
         };
-        let Some((at, traced)) =
-            (self.open.iter_mut().enumerate()).find(|(_, it)| is_undecided(it))
+        let Some((at, traced)) = self
+            .open
+            .iter_mut()
+            .enumerate()
+            .find(|(_, it)| is_undecided(it))
         else {
             return;
         };

@@ -101,14 +101,18 @@ impl Upstream {
             return false;
         }
         let address = self.address.as_ref();
-        (node_id.zip(address)).is_some_and(|(id, at)| shared.cluster.has_node_left(id, at))
+        node_id
+            .zip(address)
+            .is_some_and(|(id, at)| shared.cluster.has_node_left(id, at))
     }
 
     /// Learns the cluster and its brokers from a Metadata response, unless it belongs to another
     /// cluster.
     pub(super) fn learn(&mut self, head: MetadataHead, is_anonymous: bool) -> Result<(), Close> {
         let server = self.address.as_ref().ok_or(Close::WrongBroker)?;
-        let learned = (self.session).learn(server, head.cluster_id, head.brokers, is_anonymous);
+        let learned = self
+            .session
+            .learn(server, head.cluster_id, head.brokers, is_anonymous);
         learned.map_err(|error| {
             tracing::debug!(%error, "a Metadata response is not forwarded");
             Close::WrongBroker

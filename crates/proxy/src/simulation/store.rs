@@ -155,7 +155,9 @@ impl SimulatedStore {
     fn is_affected(&self, path: &Path, fault: &StoreFault) -> bool {
         let history = self.world.history.lock();
         let mut paths = history.claims.tickets.values().cycle();
-        (fault.ticket).is_none_or(|index| paths.nth(index).is_some_and(|it| it == path.as_ref()))
+        fault
+            .ticket
+            .is_none_or(|index| paths.nth(index).is_some_and(|it| it == path.as_ref()))
     }
 
     fn correct_time(&self, object: &mut ObjectMeta) {

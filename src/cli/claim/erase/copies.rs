@@ -250,7 +250,8 @@ impl Search<'_> {
         }
         // The records of different topics have arrived in no particular order.
         for list in [&mut self.found.sharing, &mut self.found.same_value] {
-            (list.first).sort_by(|a, b| (&a.mirror, &a.topic).cmp(&(&b.mirror, &b.topic)));
+            list.first
+                .sort_by(|a, b| (&a.mirror, &a.topic).cmp(&(&b.mirror, &b.topic)));
         }
         Ok(())
     }

@@ -108,8 +108,10 @@ pub(super) fn contradictions(found: &Found, given: &Question, question: &Questio
                 format!("The message names the {what} {stated}, but this answer is for {given}.");
             (given.replace(' ', "") != stated).then_some(Mistake { field, text })
         });
-    let foreign =
-        (question.client.as_deref()).filter(|client| !can_write(client, &found.libraries));
+    let foreign = question
+        .client
+        .as_deref()
+        .filter(|client| !can_write(client, &found.libraries));
     let library = foreign
         .zip(found.client)
         .map(|(given_client, stated)| Mistake {
@@ -216,10 +218,10 @@ fn add_sizes(found: &Found, question: &mut Question) {
     {
         return;
     }
-    question.key_bytes = (found
+    question.key_bytes = found
         .number(Field::LargeKeyBytes)
-        .or(found.number(Field::KeyBytes)))
-    .filter(|bytes| *bytes > 0);
+        .or(found.number(Field::KeyBytes))
+        .filter(|bytes| *bytes > 0);
     question.headers_bytes = found.number(Field::LargeHeadersBytes);
     match gate {
         Some(Gate::Key) => question.key_bytes = size,

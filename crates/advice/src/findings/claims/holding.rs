@@ -149,7 +149,10 @@ pub fn holders<'a>(comparison: &'a Comparison<'a>, lag: Duration) -> Vec<TicketH
             role,
             lifetime: lifetime_of(topic),
             facts: holder,
-            need: (holder.settings.retention()).and_then(|it| it.requirement(lag, claim.retention)),
+            need: holder
+                .settings
+                .retention()
+                .and_then(|it| it.requirement(lag, claim.retention)),
         })
     };
     let mut holders = Vec::new();

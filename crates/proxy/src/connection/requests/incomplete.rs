@@ -38,7 +38,11 @@ impl Requests {
             early => {
                 let prefix = &self.input.bytes;
                 let started = self.input.started;
-                match (link.handlers.produce).early_verdict(prefix, &head, started, &mut link.ctx) {
+                match link
+                    .handlers
+                    .produce
+                    .early_verdict(prefix, &head, started, &mut link.ctx)
+                {
                     None => early,
                     Some(HeaderVerdict::NeedsBytes(bytes)) => EarlyVerdict::NeedsBytes(bytes),
                     Some(HeaderVerdict::Buffer) => EarlyVerdict::Impossible,

@@ -30,7 +30,10 @@ impl Requests {
             return;
         }
         let sent_bytes = link.to_client.total_bytes();
-        let trace = (link.out.trace).get_or_insert_with(|| Box::new(Trace::new(sent_bytes)));
+        let trace = link
+            .out
+            .trace
+            .get_or_insert_with(|| Box::new(Trace::new(sent_bytes)));
         let input = &self.input.bytes;
         let now = link.ctx.now;
         match self.framing.next(input, link.ctx.shared.frame_bytes) {

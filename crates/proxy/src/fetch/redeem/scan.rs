@@ -101,8 +101,11 @@ impl OpenedPartition {
     /// Returns whether a consumer that reads in order is known to skip this value, so that it needs
     /// no room in a response.
     pub(super) fn skips(&self, claims: &Claims, offset: i64, wanted: &WantedValue) -> bool {
-        let is_lost =
-            || (claims.fallbacks()).is_lost(&self.record_id(offset, Some(wanted)), wanted);
+        let is_lost = || {
+            claims
+                .fallbacks()
+                .is_lost(&self.record_id(offset, Some(wanted)), wanted)
+        };
         self.requested.is_ordered() && (is_lost() || claims.handle().values().is_erased(wanted))
     }
 }
@@ -196,7 +199,10 @@ pub(super) async fn open(job: &mut Job, deadlines: &Deadlines) -> Vec<OpenedPart
 type Scan = (Vec<OpenedPartition>, Option<Shortage>);
 
 async fn open_once(job: &mut Job, deadlines: &Deadlines, mut reserved: Option<Reserved>) -> Scan {
-    let is_urgent = (job.candidates.iter()).any(|it| it.requested.may_be_last_delivery(i64::MIN));
+    let is_urgent = job
+        .candidates
+        .iter()
+        .any(|it| it.requested.may_be_last_delivery(i64::MIN));
     let stop_at = deadlines.all_values;
     let bytes = work_bytes(&job.candidates);
     let shared = Arc::clone(&job.shared);

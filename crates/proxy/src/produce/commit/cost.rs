@@ -99,7 +99,8 @@ impl Evaluator {
             client,
         };
         let id = diverted.refusal_id.clone();
-        let refusal = (self.message(id, Enforcement::Diverted, violation.clone(), subject))
+        let refusal = self
+            .message(id, Enforcement::Diverted, violation.clone(), subject)
             .notes([RefusalNote::Diverted(records)])
             .notes(
                 diverted
@@ -148,7 +149,9 @@ fn protection(
     let action = match divert_obstacle(measured) {
         _ if measured.header.magic != 2 => None,
         Some(_) => Some(Action::Offload),
-        None => (topic.is_diverting_advisable(client.framework())).then_some(Action::Divert),
+        None => topic
+            .is_diverting_advisable(client.framework())
+            .then_some(Action::Divert),
     };
     let has_action = policy.side_topic.is_some() || policy.offload.is_some();
     (!has_action).then_some(RefusalNote::Unprotected(action))

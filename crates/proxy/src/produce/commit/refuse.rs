@@ -93,7 +93,8 @@ impl Evaluator {
         );
         let id = self.shared.next_refusal_id();
         let subject = subject(measured, batch, learned);
-        let refusal = (self.message(id, Enforcement::Refused, violation, subject))
+        let refusal = self
+            .message(id, Enforcement::Refused, violation, subject)
             .notes(self.batch_notes(measured))
             .notes(obstacle.map(|reason| reason.note()))
             .notes(cost)
@@ -162,7 +163,8 @@ impl Evaluator {
             };
             let id = self.shared.next_refusal_id();
             let subject = subject(measured, batch, learned);
-            let refusal = (self.message(id, enforcement, violation, subject))
+            let refusal = self
+                .message(id, enforcement, violation, subject)
                 .notes(self.batch_notes(measured))
                 .notes(if is_additional { None } else { note.clone() })
                 .notes(cost)

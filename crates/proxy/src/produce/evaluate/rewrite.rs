@@ -129,7 +129,7 @@ impl Evaluator {
     fn may_outlive(&self, topic: &TopicHandle) -> bool {
         let policy = self.shared.policy.load();
         let cluster = &self.shared.cluster;
-        let placement = (topic.policy.offload.as_ref()).map(|it| {
+        let placement = topic.policy.offload.as_ref().map(|it| {
             policy.placement_under(it, &topic.name, false, |name| cluster.settings(name))
         });
         matches!(
@@ -142,7 +142,10 @@ impl Evaluator {
     /// have been raised, and would divert valid records.
     fn recent_limit(&self, topic: &TopicHandle) -> Option<LearnedBatchLimit> {
         let age = topic.known.as_ref()?.limits_age()?;
-        let max_age = (self.shared.refresh_interval).saturating_mul(RECENT_REFRESH_INTERVALS);
+        let max_age = self
+            .shared
+            .refresh_interval
+            .saturating_mul(RECENT_REFRESH_INTERVALS);
         if age > max_age {
             return None;
         }

@@ -34,7 +34,9 @@ pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
         .filter(|(other, append)| is_earlier(*other) && is_retriable(append.error_code))
         .collect();
     let has_failed = |attempt: usize| failed.iter().any(|(other, _)| *other == attempt);
-    let held: Vec<&BatchError> = (history.errors.iter())
+    let held: Vec<&BatchError> = history
+        .errors
+        .iter()
         .filter(|error| is_earlier(error.attempt) && stream(error.batch) == stream(overtaken))
         .filter(|error| !has_failed(error.attempt) && may_be_hold(error))
         .collect();
@@ -60,7 +62,8 @@ pub(super) fn is_unavoidable(run: &Run<'_>, overtaken: usize) -> bool {
     });
     let has_waited =
         is_delayed_by_proxy && forwarded_at > client.proxy_received_at(attempt.frame.end);
-    let has_seen_error = (failed.iter())
+    let has_seen_error = failed
+        .iter()
         .any(|(_, append)| (begun_at + 1..forwarded_at).contains(&append.exchange.returned_at()));
     let is_behind_hold = held.iter().any(|hold| {
         hold.batch < later.records[0].batch

@@ -65,7 +65,9 @@ fn may_be_refused(run: &Run<'_>, Batch { plan, .. }: &Batch, attempt: &Attempt) 
     let closed_at = run.session(attempt).closed_at;
     let can_divert = run.faults(None, 0..=closed_at).next().is_none()
         && !run.is_diverting_unsafe(plan.topic)
-        && !(run.pressure).is_short(run.pressure.peak(attempt.started_at..=closed_at));
+        && !run
+            .pressure
+            .is_short(run.pressure.peak(attempt.started_at..=closed_at));
     let may_refuse = |rules: &&Rules| {
         let fits = rules.enforced(plan.topic).allow(plan)
             && plan.max_bytes() <= plan.topic.max_message_bytes;

@@ -74,7 +74,8 @@ impl Site {
     /// Runs the guide's block that has these words. Returns its exit code and its output.
     fn run(&self, words: &str) -> (i32, String) {
         let jq = script("install/debian.sh", &["jq"]);
-        let block = (guide().block(words))
+        let block = guide()
+            .block(words)
             .replace("localhost:9092", &self.kafka.bootstrap())
             .replace("localhost:9644", &self.sizegate.admin().to_string());
         let script = format!("PATH={}:$PATH\n{block}", jq.parent().unwrap().display());

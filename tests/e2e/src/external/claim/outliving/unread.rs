@@ -36,8 +36,9 @@ fn a_large_record_is_retried_until_the_settings_are_read() {
     ] {
         let mut deployment = deploy();
         if action == "divert" {
-            deployment.rules =
-                (deployment.rules).replace("offload, offload: {above: 16KiB}", action);
+            deployment.rules = deployment
+                .rules
+                .replace("offload, offload: {above: 16KiB}", action);
         }
         let topic = deployment.create_topic("", 1, configs);
         let side = deployment.create_topic(".oversized", 1, &[]);

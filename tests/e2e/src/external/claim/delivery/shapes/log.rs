@@ -101,7 +101,9 @@ impl Log {
     /// Creates the topic and writes its batches. The record after a gap overwrites the gap's
     /// records.
     pub(super) fn write(site: &Site<'_>, name: &str, entries: &[Entry]) -> Self {
-        let topic = (site.kafka).topic(&format!("claims-{name}"), 1, &[("segment.ms", "3600000")]);
+        let topic = site
+            .kafka
+            .topic(&format!("claims-{name}"), 1, &[("segment.ms", "3600000")]);
         let fallback = format!("{}.claim.missing", topic.name);
         site.kafka.create_topic(&fallback, 1, 1, &[]);
         let mut log = Self {
