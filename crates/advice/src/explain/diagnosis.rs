@@ -12,6 +12,7 @@ mod follow_up;
 mod other_records;
 mod question;
 mod reader;
+mod sizes;
 mod table;
 
 use serde::{Serialize, Serializer};

@@ -8,9 +8,10 @@ use sizegate_protocol::vocabulary::{Field, Gate, Note};
 
 use super::Mistake;
 use super::reader::{Fact, Found, can_write, library_behind};
+use super::sizes::add_sizes;
 use super::table::Suspect;
-use crate::explain::clients::{client_limit, label_of, library_of};
-use crate::explain::record::{BATCH_HEADER_BYTES, smallest};
+use crate::explain::clients::{label_of, library_of};
+use crate::explain::record::BATCH_HEADER_BYTES;
 use crate::explain::{EstimatedRecord, Producer, Question};
 
 /// Returns the question about the record in the message. The fields of `given` take precedence.
@@ -201,97 +202,4 @@ fn max_compressed_bytes(found: &Found, question: &Question) -> Option<u64> {
     let useful = BATCH_HEADER_BYTES..EstimatedRecord::of(question).uncompressed_bytes;
     let wire_bytes = found.number(Field::BatchBytes);
     wire_bytes.filter(|bytes| found.is_compressed() && useful.contains(bytes))
-}
-
-fn add_sizes(found: &Found, question: &mut Question) {
-    let size = found.size();
-    let gate = found.gate();
-    // A request or a response holds any number of batches.
-    let is_shared = found
-        .number(Field::BatchBytes)
-        .is_none_or(|bytes| Some(bytes) < size.map(|size| size.saturating_sub(1024)));
-    if gate == Some(Gate::Frame) && is_shared
-        || gate == Some(Gate::Config)
-        || found.is_unreadable()
-        || found.hides_records()
-        || found.lacks_basis()
-    {
-        return;
-    }
-    question.key_bytes = found
-        .number(Field::LargeKeyBytes)
-        .or(found.number(Field::KeyBytes))
-        .filter(|bytes| *bytes > 0);
-    question.headers_bytes = found.number(Field::LargeHeadersBytes);
-    match gate {
-        Some(Gate::Key) => question.key_bytes = size,
-        Some(Gate::Headers) => question.headers_bytes = size,
-        _ => {}
-    }
-    let records = found.number(Field::Records).unwrap_or(1);
-    let is_compressed = found.is_compressed();
-    // The sizes of a batch say nothing about one of its records, but new limits must allow them if
-    // they are too large as well.
-    let is_whole = records == 1
-        || !found.is_alone() && !gate.is_some_and(Gate::is_per_record)
-        || found.lists(Field::AlsoGates, Gate::Uncompressed.label());
-    let batch = if is_whole {
-        found.number(Field::BatchBytes)
-    } else {
-        None
-    };
-    // A bound on the batch says less than the size of a record that the message names among
-    // several.
-    let bound = if records == 1 || found.is_total() {
-        found.number(Field::UncompressedAtLeastBytes)
-    } else {
-        None
-    };
-    let stated = found.number(Field::UncompressedBytes).or(bound);
-    let uncompressed = if !is_whole {
-        None
-    } else if is_compressed {
-        stated
-    } else {
-        stated.or(batch)
-    };
-    // A sample's bound grows with the length that one record declares, and an average would hide
-    // that record.
-    let is_of_one = bound.is_some() && found.is_of_unnamed_record();
-    if found.is_total() && !is_of_one || gate == Some(Gate::Codec) {
-        question.records = u32::try_from(records).ok().filter(|records| *records > 1);
-    }
-    let fit = |bytes: Option<u64>, measure: &dyn Fn(&EstimatedRecord) -> u64| {
-        let mut sized = question.clone();
-        Some(smallest(bytes?, |value_bytes| {
-            sized.value_bytes = Some(value_bytes);
-            Some(measure(&EstimatedRecord::of(&sized))) >= bytes
-        }))
-    };
-    let record = found.fact_bytes(Fact::Encoded).or(found.blamed_bytes());
-    let value = match (found.suspects, gate) {
-        ([Suspect::Producer | Suspect::Buffer], _) => fit(size, &|record| {
-            client_limit(question, record).map_or(record.estimate_bytes, |own| own.size_bytes)
-        }),
-        ([Suspect::Topic(_)], _) => fit(size, &|record| record.batch_bytes),
-        _ if uncompressed.is_some() => fit(uncompressed, &|record| record.uncompressed_bytes),
-        _ if record.is_some() => fit(record, &|record| record.record_bytes),
-        (_, Some(Gate::Key | Gate::Headers)) => None,
-        (_, Some(gate)) => fit(size, &|record| record.size_at(gate)),
-        (_, None) => fit(batch, &|record| record.uncompressed_bytes),
-    };
-    // The size measured at the gate can imply a larger value than a lower bound on the whole batch
-    // does.
-    let at_gate = gate.filter(|gate| matches!(gate, Gate::Record | Gate::Estimate | Gate::Value));
-    let value = value.max(at_gate.and_then(|gate| fit(size, &|record| record.size_at(gate))));
-    question.value_bytes = found.fact_bytes(Fact::Payload).or(value);
-    let by_franz = found
-        .fact_bytes(Fact::Compressed)
-        .filter(|bytes| Some(*bytes) != record);
-    let compressed = if is_compressed && batch.is_some() {
-        batch
-    } else {
-        by_franz.map(|bytes| bytes.saturating_add(BATCH_HEADER_BYTES))
-    };
-    question.compressed_bytes = compressed.filter(|bytes| *bytes >= BATCH_HEADER_BYTES);
 }
