@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use serde_json::json;
-use sizegate_cluster::Cluster;
+use sizegate_cluster::{Cluster, Validation};
 use sizegate_config::Config;
 use sizegate_policy::commands::Commands;
 use sizegate_policy::config_gate::{Entry, RetentionKey, Review, governs_retention};
@@ -191,17 +191,18 @@ fn ask_broker(
             .map_err(|error| error.to_string())
     });
     match answer.map_err(|error| unchecked(&error))? {
-        Err(failure) if failure.is_forbidden => {
+        Validation::Unknown(failure) if failure.is_forbidden => {
             let operation = if is_new { "Create" } else { "AlterConfigs" };
             Err(unchecked(&format!(
                 "that needs the {operation} permission on topic {}",
                 args.topic
             )))
         }
-        Err(failure) => Err(unchecked(&failure.why)),
-        Ok(failure) => {
-            Ok(failure.map(|failure| format!("the broker would answer {}", failure.why)))
+        Validation::Unknown(failure) => Err(unchecked(&failure.why)),
+        Validation::Refused(failure) => {
+            Ok(Some(format!("the broker would answer {}", failure.why)))
         }
+        Validation::Accepted => Ok(None),
     }
 }
 

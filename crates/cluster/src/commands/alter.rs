@@ -44,6 +44,17 @@ pub struct AlterFailure {
     pub is_forbidden: bool,
 }
 
+/// The broker's answer to whether a topic could get some configs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Validation {
+    /// The broker would accept them.
+    Accepted,
+    /// The broker objects to them.
+    Refused(AlterFailure),
+    /// The broker's error says nothing about them.
+    Unknown(AlterFailure),
+}
+
 impl Cluster {
     /// Sets topic configs, each topic's in one request, and returns the topics that were not
     /// altered. With `validate_only`, nothing is changed.
@@ -102,8 +113,7 @@ impl Cluster {
     }
 
     /// Asks whether a topic could get these configs, or be created with them, and changes nothing.
-    /// A config without a value is removed. The inner result is the broker's objection, or an error
-    /// that says nothing about the configs.
+    /// A config without a value is removed.
     ///
     /// # Errors
     /// No broker responded, or it does not support the request.
@@ -112,7 +122,7 @@ impl Cluster {
         topic: &str,
         configs: &[(&str, Option<&str>)],
         is_new: bool,
-    ) -> Result<Result<Option<AlterFailure>, AlterFailure>, CallError> {
+    ) -> Result<Validation, CallError> {
         let mut link = self
             .0
             .control_plane
@@ -161,8 +171,9 @@ impl Cluster {
         };
         let (code, message) = result.unwrap_or((-1, None));
         Ok(match failure(topic, code, message.as_ref()) {
-            Some(failure) if !VERDICTS.contains(&code) => Err(failure),
-            failure => Ok(failure),
+            None => Validation::Accepted,
+            Some(failure) if VERDICTS.contains(&code) => Validation::Refused(failure),
+            Some(failure) => Validation::Unknown(failure),
         })
     }
 }
