@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sizegate_config::{
-    Bounds, Clients, Compression, Lifetime, NamePattern, Redeem, StoreFailureAction, duration_text,
-    size_text,
+    Bounds, Compression, Lifetime, Redeem, StoreFailureAction, duration_text, size_text,
 };
 use sizegate_protocol::vocabulary::{Action, Codec, ErrorCode, Gate, OFFLOAD_MAX_BYTES};
 
@@ -155,36 +154,12 @@ impl Setting<'_> {
                 .iter()
                 .map(|member| format!("{} - {}", member.template, member.headroom_bytes))
                 .collect(),
-            Self::Bounds(Bounds { min, max }) => [("min", *min), ("max", *max)]
-                .into_iter()
-                .filter_map(|(key, bytes)| Some((key, size_text(bytes?))))
-                .collect(),
+            Self::Bounds(bounds) => bounds.to_json(),
             Self::Compression(types) => json!(types),
             Self::Codecs(codecs) => json!(codecs),
             Self::Lifetime(lifetime) => json!(lifetime),
             Self::OnStoreFailure(action) => json!(action),
-            Self::Redeem(Redeem::All) => json!(true),
-            Self::Redeem(Redeem::Nobody) => json!(false),
-            Self::Redeem(Redeem::Clients(clients)) => json!({"clients": clients_json(clients)}),
-            Self::Redeem(Redeem::Except(clients)) => json!({"except": clients_json(clients)}),
+            Self::Redeem(redeem) => redeem.to_json(),
         }
     }
-}
-
-fn clients_json(clients: &Clients) -> Value {
-    let Clients {
-        client_ids,
-        principals,
-        software,
-    } = clients;
-    let lists = [
-        ("client_ids", client_ids),
-        ("principals", principals),
-        ("software", software),
-    ];
-    lists
-        .into_iter()
-        .filter(|(_, patterns)| !patterns.is_empty())
-        .map(|(key, patterns)| (key, Vec::from_iter(patterns.iter().map(NamePattern::text))))
-        .collect()
 }

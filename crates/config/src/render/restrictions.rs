@@ -7,7 +7,7 @@ use crate::types::sizes::size_text;
 
 impl Bounds {
     /// Renders the bounds in the format of the configuration file.
-    fn to_json(self) -> Value {
+    pub fn to_json(self) -> Value {
         let mut section = Map::new();
         for (key, bound) in [("min", self.min), ("max", self.max)] {
             if let Some(bytes) = bound {
