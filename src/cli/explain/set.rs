@@ -11,6 +11,9 @@ use sizegate_policy::config_gate::{Entry, RetentionKey, Review, governs_retentio
 use sizegate_policy::facts::{ClusterFacts, UnreadFact};
 use sizegate_policy::topic_config::ConfigOp;
 use sizegate_policy::{ClientRules, ConfigChange, ConfigRequestKind, GovernedKey, Policy};
+use sizegate_protocol::vocabulary::{
+    MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
+};
 
 use super::ExplainArgs;
 use super::source::{self, Failure};
@@ -214,10 +217,10 @@ fn invalid_value(key: &str, op: &ConfigOp) -> Option<String> {
     };
     let int = i64::from(i32::MAX);
     let range = match key {
-        "max.message.bytes" => 0..=int,
-        "max.decompressed.message.bytes" | "segment.bytes" => 1..=int,
-        "retention.ms" => -1..=i64::MAX,
-        "segment.ms" => 1..=i64::MAX,
+        MAX_MESSAGE_BYTES => 0..=int,
+        MAX_DECOMPRESSED_MESSAGE_BYTES | SEGMENT_BYTES => 1..=int,
+        RETENTION_MS => -1..=i64::MAX,
+        SEGMENT_MS => 1..=i64::MAX,
         _ => return None,
     };
     if value

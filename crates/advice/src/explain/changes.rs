@@ -13,7 +13,8 @@ mod producer;
 
 use serde::Serialize;
 use sizegate_protocol::vocabulary::{
-    Codec, Gate, LIMITS, Limit, LimitSource, MemberLimit, labelled,
+    Codec, Gate, LIMITS, Limit, LimitSource, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
+    MemberLimit, SEGMENT_BYTES, labelled,
 };
 
 pub(super) use self::plan::Plan;
@@ -69,9 +70,9 @@ labelled! {
     /// A size limit of a topic at the broker.
     #[allow(unreachable_pub, reason = "the macro declares it")]
     TopicKey {
-        Decompressed = "max.decompressed.message.bytes",
-        Message = "max.message.bytes",
-        Segment = "segment.bytes",
+        Decompressed = MAX_DECOMPRESSED_MESSAGE_BYTES,
+        Message = MAX_MESSAGE_BYTES,
+        Segment = SEGMENT_BYTES,
     }
 }
 

@@ -1,8 +1,8 @@
 //! Diagnoses a pasted error message without a cluster: who refused the record, why, and what to
 //! change.
 //!
-//! `reader` looks the message up in `table`, `question` derives the record's sizes, and `causes`
-//! lists what can produce it. `follow_up` then checks those sizes against all limits.
+//! `reader` looks the message up in `table`, `question` and `sizes` derive the record, and `causes`
+//! lists what can produce it. `follow_up` then checks its sizes against all limits.
 //!
 //! Invariant: a party is named only if no other party produces the same message.
 

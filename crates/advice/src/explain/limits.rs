@@ -4,8 +4,8 @@ use serde::Serialize;
 use sizegate_config::ConfiguredLimit;
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Gate, LIMITS, Limit, LimitSource, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, MemberLimit,
-    SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, labelled,
+    Gate, LIMITS, LOG_SEGMENT_BYTES, Limit, LimitSource, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES,
+    MemberLimit, SEGMENT_BYTES, SOCKET_REQUEST_MAX_BYTES, labelled,
 };
 
 use super::case::Case;
@@ -275,7 +275,7 @@ fn batch_limit(case: &Case<'_>) -> GateLimit {
                 MESSAGE_MAX_BYTES,
                 topic.max_message_bytes(),
             ),
-            (SEGMENT_BYTES, "log.segment.bytes", topic.segment_bytes()),
+            (SEGMENT_BYTES, LOG_SEGMENT_BYTES, topic.segment_bytes()),
         ] {
             let synonyms = setting.into_iter().flat_map(Setting::synonyms).enumerate();
             chain.extend(synonyms.map(|(index, synonym)| {

@@ -6,6 +6,7 @@ mod retention;
 use std::collections::{BTreeMap, BTreeSet};
 
 use sizegate_protocol::text::grouped;
+use sizegate_protocol::vocabulary::MIN_IN_SYNC_REPLICAS;
 use sizegate_protocol::vocabulary::trailer::MAX_TRAILER_BYTES;
 
 use super::brokers::REQUEST_OVERHEAD_BYTES;
@@ -140,7 +141,7 @@ fn create(
     settings.extend(retention::for_new_topic(origins));
     let replication = replicas::needed(comparison, origins);
     let min_in_sync = replication.and_then(Replication::min_in_sync_override);
-    settings.extend(min_in_sync.map(|count| (replicas::MIN_IN_SYNC_REPLICAS, count.to_string())));
+    settings.extend(min_in_sync.map(|count| (MIN_IN_SYNC_REPLICAS, count.to_string())));
     let factor = replication.map(|needed| format!(" --replication-factor {}", needed.factor));
     let settings: Vec<_> = settings
         .iter()

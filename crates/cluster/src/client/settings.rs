@@ -11,13 +11,11 @@ use kafka_protocol::messages::describe_configs_response::DescribeConfigsResource
 use sizegate_policy::facts::BrokerFacts;
 use sizegate_policy::settings::{Cleanup, Setting, SettingSource, Synonym, TopicSettings};
 use sizegate_protocol::vocabulary::{
-    CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, MAX_DECOMPRESSED_MESSAGE_BYTES,
-    MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
-    SOCKET_REQUEST_MAX_BYTES,
+    CLEANUP_POLICY, COMPRESSION_TYPE, CompressionType, LOG_SEGMENT_BYTES,
+    MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, RETENTION_MS,
+    SEGMENT_BYTES, SEGMENT_MS, SOCKET_REQUEST_MAX_BYTES, TIMESTAMP_TYPE,
 };
 
-/// A config that only the commands need.
-pub(crate) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 3_600_000;
 
@@ -62,7 +60,7 @@ pub(crate) const BROKER: Table<BrokerFacts> = Table(&[
     (MESSAGE_MAX_BYTES, |broker, config| {
         broker.message_max_bytes = setting(config, number)
     }),
-    ("log.segment.bytes", |broker, config| {
+    (LOG_SEGMENT_BYTES, |broker, config| {
         broker.log_segment_bytes = setting(config, number)
     }),
     (COMPRESSION_TYPE, |broker, config| {

@@ -17,6 +17,10 @@ use sizegate_net::deadline_in;
 use sizegate_protocol::error_code::{
     LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION,
 };
+use sizegate_protocol::vocabulary::{
+    COMPRESSION_TYPE, MAX_DECOMPRESSED_MESSAGE_BYTES, MAX_MESSAGE_BYTES, RETENTION_MS,
+    SEGMENT_BYTES, SEGMENT_MS,
+};
 use sizegate_protocol::wire::config_requests::RESOURCE_TOPIC;
 use tokio::time::sleep;
 
@@ -37,12 +41,12 @@ const TIMEOUT_MS: i32 = 15_000;
 /// The topic configs that decide whether a batch is accepted, and those that a rule checks when a
 /// topic is created.
 const COPIED_CONFIGS: [&str; 6] = [
-    "max.message.bytes",
-    "max.decompressed.message.bytes",
-    "segment.bytes",
-    "compression.type",
-    "retention.ms",
-    "segment.ms",
+    MAX_MESSAGE_BYTES,
+    MAX_DECOMPRESSED_MESSAGE_BYTES,
+    SEGMENT_BYTES,
+    COMPRESSION_TYPE,
+    RETENTION_MS,
+    SEGMENT_MS,
 ];
 
 /// The name and value of a topic config.

@@ -12,7 +12,7 @@ use sizegate_protocol::error_code::{
     CLUSTER_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
     UNSUPPORTED_VERSION, is_retriable,
 };
-use sizegate_protocol::vocabulary::SEGMENT_BYTES;
+use sizegate_protocol::vocabulary::{LOG_SEGMENT_BYTES, SEGMENT_BYTES, TIMESTAMP_TYPE};
 use sizegate_protocol::wire::config_requests::RESOURCE_TOPIC;
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ use crate::client::call_error::CallError;
 use crate::client::link::Link;
 use crate::client::responses::NOT_OFFERED_ERRORS;
 use crate::client::responses::failure_name;
-use crate::client::settings::{SharedSettings, TIMESTAMP_TYPE, TOPIC};
+use crate::client::settings::{SharedSettings, TOPIC};
 use crate::control_plane::ControlPlane;
 
 /// The maximum number of topics in one request, which keeps the response under 1 MiB.
@@ -76,7 +76,7 @@ impl ControlPlane {
             for result in &mut results {
                 result
                     .configs
-                    .retain(|it| !matches!(it.name.as_str(), SEGMENT_BYTES | "log.segment.bytes"));
+                    .retain(|it| !matches!(it.name.as_str(), SEGMENT_BYTES | LOG_SEGMENT_BYTES));
             }
         }
         Ok(results)

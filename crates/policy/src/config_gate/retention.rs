@@ -8,7 +8,9 @@
 use std::time::Duration;
 
 use sizegate_config::Rule;
-use sizegate_protocol::vocabulary::{Field, Fields, LimitSource, labelled};
+use sizegate_protocol::vocabulary::{
+    CLEANUP_POLICY, Field, Fields, LimitSource, RETENTION_MS, SEGMENT_MS, labelled,
+};
 use sizegate_ticket::{RetentionRequirement, StoreKind};
 
 use crate::facts::{ClusterFacts, TopicFacts};
@@ -26,11 +28,11 @@ labelled! {
     /// A config that determines how long a topic retains records.
     RetentionKey {
         /// The retention time; −1 means forever.
-        RetentionMs = "retention.ms",
+        RetentionMs = RETENTION_MS,
         /// The time after which the broker starts a new segment.
-        SegmentMs = "segment.ms",
+        SegmentMs = SEGMENT_MS,
         /// The policy for old records.
-        CleanupPolicy = "cleanup.policy",
+        CleanupPolicy = CLEANUP_POLICY,
     }
 }
 

@@ -3,17 +3,20 @@
 
 use std::sync::Arc;
 
-use sizegate_protocol::vocabulary::labelled;
+use sizegate_protocol::vocabulary::{
+    COMPRESSION_TYPE, LOG_SEGMENT_BYTES, MAX_MESSAGE_BYTES, MESSAGE_MAX_BYTES, SEGMENT_BYTES,
+    labelled,
+};
 
 labelled! {
     /// A config that a rule may govern.
     GovernedKey {
         /// The maximum batch size.
-        MaxMessageBytes = "max.message.bytes",
+        MaxMessageBytes = MAX_MESSAGE_BYTES,
         /// The maximum segment size, which also bounds batches.
-        SegmentBytes = "segment.bytes",
+        SegmentBytes = SEGMENT_BYTES,
         /// The codec with which batches are stored.
-        CompressionType = "compression.type",
+        CompressionType = COMPRESSION_TYPE,
     }
 }
 
@@ -21,9 +24,9 @@ impl GovernedKey {
     /// Returns the name of the broker config from which topics inherit this one.
     pub(crate) const fn of_broker(self) -> &'static str {
         match self {
-            Self::MaxMessageBytes => "message.max.bytes",
-            Self::SegmentBytes => "log.segment.bytes",
-            Self::CompressionType => "compression.type",
+            Self::MaxMessageBytes => MESSAGE_MAX_BYTES,
+            Self::SegmentBytes => LOG_SEGMENT_BYTES,
+            Self::CompressionType => COMPRESSION_TYPE,
         }
     }
 }

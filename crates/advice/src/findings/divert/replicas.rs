@@ -5,8 +5,7 @@ use sizegate_protocol::text::counted;
 
 use crate::findings::{Comparison, Fix};
 use sizegate_policy::facts::{Replication, TopicFacts};
-
-pub(super) const MIN_IN_SYNC_REPLICAS: &str = "min.insync.replicas";
+use sizegate_protocol::vocabulary::MIN_IN_SYNC_REPLICAS;
 
 impl Comparison<'_> {
     /// Returns the topics whose replication matters: the side topics and their origins.

@@ -5,8 +5,7 @@ use crate::findings::{
 };
 use sizegate_policy::facts::TopicFacts;
 use sizegate_policy::settings::MaxRecordAge;
-
-const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+use sizegate_protocol::vocabulary::TIMESTAMP_TYPE;
 
 /// Returns the origin with the longest retention. Compacted origins have their own finding.
 fn longest<'a>(origins: &[&'a TopicFacts]) -> Option<&'a TopicFacts> {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use sizegate_net::deadline_in;
 use sizegate_policy::facts::Replication;
 use sizegate_policy::settings::Setting;
+use sizegate_protocol::vocabulary::MIN_IN_SYNC_REPLICAS;
 
 use super::{RESOURCE_TOPIC, metadata_of, resource};
 use crate::client::call_error::CallError;
@@ -12,8 +13,6 @@ use crate::client::settings::{number, setting};
 use crate::control_plane::describe::TOPICS_PER_REQUEST;
 use crate::handle::Cluster;
 use crate::timeouts::{OPEN_TIMEOUT, REQUEST_TIMEOUT};
-
-const MIN_IN_SYNC_REPLICAS: &str = "min.insync.replicas";
 
 impl Cluster {
     /// Returns the replication of those of `topics` whose partitions are visible. Works without

@@ -8,7 +8,9 @@ use sizegate_protocol::error_code::{
     DUPLICATE_SEQUENCE_NUMBER, INVALID_RECORD, RECORD_LIST_TOO_LARGE, is_retriable,
 };
 use sizegate_protocol::text::{grouped, printable};
-use sizegate_protocol::vocabulary::{Codec, CompressionType, Field, Fields, Gate, Note};
+use sizegate_protocol::vocabulary::{
+    Codec, CompressionType, Field, Fields, Gate, MAX_MESSAGE_BYTES, Note,
+};
 use sizegate_protocol::wire::produce_response::ProduceResponse;
 use sizegate_protocol::wire::{Malformed, produce};
 use sizegate_telemetry::BrokerRefusal;
@@ -376,7 +378,7 @@ fn stored_too_large(codec: Codec, sent: &SentBatch, limit: Option<u64>) -> Strin
     let limit_bytes = limit.unwrap_or(u64::MAX);
     let limit = match limit {
         Some(limit) => format!("max.message.bytes of {}", grouped(limit)),
-        None => "max.message.bytes".to_owned(),
+        None => MAX_MESSAGE_BYTES.to_owned(),
     };
     if codec != Codec::None {
         return format!(
