@@ -2,21 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::problems::Problem;
 use super::status::StatusView;
 
 /// The state that the status line shows. Only `NotReady` affects `/readyz`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Health {
     Ready,
     /// Clients are served, but something is broken.
     Degraded,
     NotReady,
-    /// The replica did not answer.
+    /// The replica did not answer, or did not state its health.
     Unknown,
 }
 
@@ -24,30 +24,17 @@ impl Health {
     /// Returns the health of this replica.
     pub(super) fn of(status: &StatusView, problems: &[Problem]) -> Self {
         let is_broken = !reasons(status, problems).is_empty();
-        Self::new(status.why_not_ready.is_empty(), is_broken)
-    }
-
-    /// Returns the health of an entry in the list of replicas.
-    fn of_replica(replica: &Value) -> Self {
-        let Some(why_not_ready) = replica.get("why_not_ready").and_then(Value::as_array) else {
-            return Self::Unknown;
-        };
-        let has = |list: &str, flag: &str| {
-            let rows = replica.get(list).and_then(Value::as_array);
-            rows.into_iter()
-                .flatten()
-                .any(|row| row.get(flag) == Some(&Value::Bool(true)))
-        };
-        let is_broken = has("problems", "is_urgent") || has("failures", "is_failing");
-        Self::new(why_not_ready.is_empty(), is_broken)
-    }
-
-    const fn new(is_ready: bool, is_broken: bool) -> Self {
-        match (is_ready, is_broken) {
+        match (status.why_not_ready.is_empty(), is_broken) {
             (false, _) => Self::NotReady,
             (true, true) => Self::Degraded,
             (true, false) => Self::Ready,
         }
+    }
+
+    /// Returns the health that an entry in the list of replicas states.
+    fn of_replica(replica: &Value) -> Self {
+        let stated = replica.get("health").map(Self::deserialize);
+        stated.and_then(Result::ok).unwrap_or(Self::Unknown)
     }
 }
 
@@ -62,8 +49,8 @@ pub(super) fn reasons<'a>(status: &'a StatusView, problems: &[Problem]) -> Vec<&
     titles.into_iter().collect()
 }
 
-/// Adds `health` to each replica in a merged status. The overall health changes from ready to
-/// degraded unless all replicas are ready.
+/// Gives each replica in a merged status a valid `health`. The overall health changes from ready
+/// to degraded unless all replicas are ready.
 pub(super) fn add_replicas_health(status: &mut Value) {
     let mut are_all_ready = true;
     let replicas = status.get_mut("replicas").and_then(Value::as_array_mut);
@@ -89,26 +76,11 @@ mod tests {
     #[test]
     fn a_peer_that_is_not_known_to_be_ready_degrades_the_whole() {
         for (peer, expected) in [
-            (
-                json!({"why_not_ready": [], "problems": [{"is_urgent": false}]}),
-                ["ready", "ready"],
-            ),
-            (
-                json!({"why_not_ready": [], "failures": [{"is_failing": false}]}),
-                ["ready", "ready"],
-            ),
-            (
-                json!({"why_not_ready": [], "problems": [{"is_urgent": true}]}),
-                ["degraded", "degraded"],
-            ),
-            (
-                json!({"why_not_ready": [], "failures": [{"is_failing": true}]}),
-                ["degraded", "degraded"],
-            ),
-            (
-                json!({"why_not_ready": ["draining"]}),
-                ["not_ready", "degraded"],
-            ),
+            (json!({"health": "ready"}), ["ready", "ready"]),
+            (json!({"health": "degraded"}), ["degraded", "degraded"]),
+            (json!({"health": "not_ready"}), ["not_ready", "degraded"]),
+            (json!({"health": "splendid"}), ["unknown", "degraded"]),
+            (json!({"why_not_ready": []}), ["unknown", "degraded"]),
             (json!({"error": "timed out"}), ["unknown", "degraded"]),
         ] {
             let mut status = json!({"health": "ready", "replicas": [peer]});

@@ -12,7 +12,7 @@ import { ago, clock, count, errorText, number, sentence } from "./words.js";
  * @typedef {object} Failure
  * @property {string} kind
  * @property {string} name
- * @property {string | null} title Replicas of 0.20.0 have none.
+ * @property {string} title
  * @property {string} cause
  * @property {string} advice
  * @property {boolean} is_failing
@@ -37,12 +37,6 @@ const MAX_NAMED = 5;
  */
 export const failuresOf = (status) =>
   status?.replicas?.flatMap(({ instance, failures }) => (failures ?? []).map((failure) => ({ ...failure, replica: instance }))) ?? [];
-
-/**
- * @param {Failure} failure
- * @returns {string}
- */
-export const titleOf = ({ title, name, is_failing: isFailing }) => title ?? `${name} ${isFailing ? "is failing" : "has failed"}`;
 
 /**
  * Returns whether nothing shows that a failure has ended.
@@ -75,7 +69,7 @@ function headline(rows) {
   const [first] = [...rows.filter((row) => row.is_failing), ...rows.filter(isOpen), ...rows];
   const age = ago((Date.now() - Math.max(...rows.map((row) => Date.parse(row.last_at)))) / 1000);
   return [
-    el("strong", {}, `${titleOf(first)}. `),
+    el("strong", {}, `${first.title}. `),
     first.is_failing ? "Cause: " : "The error was: ", prose(`${first.cause}. Last failure: ${age}. ${isOpen(first) ? sentence(first.advice) : ""}`),
   ];
 }

@@ -1,7 +1,6 @@
 // The replicas that are shown together (`admin.peers`), and which of them did not answer.
 
 import { alertLink, el, prose, table } from "./dom.js";
-import { titleOf } from "./failures.js";
 import { ago, number, size } from "./words.js";
 
 export const label = "Replicas";
@@ -75,7 +74,7 @@ function state(replica) {
   }
   if (replica.health === "not_ready") return [el("span", { class: "overtext" }, prose(`not ready: ${replica.why_not_ready.join("; ")}`)), alerts];
   if (!replica.problems) return el("span", { class: "quiet" }, "serves clients; its own page lists its problems");
-  const failing = replica.failures.filter((failure) => failure.is_failing).map((failure) => ({ is_urgent: true, title: titleOf(failure) }));
+  const failing = replica.failures.filter((failure) => failure.is_failing).map((failure) => ({ is_urgent: true, title: failure.title }));
   const titles = new Map([...failing, ...replica.problems].map(({ title, is_urgent: isUrgent }) => [title, isUrgent ? "overtext" : "neartext"]));
   if (!titles.size) return el("span", { class: "good" }, "ready");
   return [...[...titles].map(([title, kind]) => el("span", { class: `${kind} block` }, title)), alerts];

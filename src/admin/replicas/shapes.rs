@@ -99,6 +99,7 @@ const fn concatenated(
 const STATUS: Fields = &[
     ("version", Text),
     ("mode", Text),
+    ("health", OPTIONAL_TEXT),
     ("why_not_ready", Texts),
     ("notes", Optional(&Texts)),
     ("warnings", Optional(&Texts)),
@@ -142,7 +143,7 @@ const FAILURES: Rows = concatenated(
     &[
         ("kind", Text),
         ("name", Text),
-        ("title", OPTIONAL_TEXT),
+        ("title", Text),
         ("cause", Text),
         ("advice", Text),
         ("is_failing", Flag),
@@ -465,3 +466,89 @@ const STORE: Rows = concatenated(
         ("failed_age_seconds", OPTIONAL_COUNT),
     ],
 );
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use sizegate_protocol::vocabulary::Gate;
+
+    use super::*;
+
+    /// The API's fields, which another test compares with the responses of a running proxy.
+    const SURFACE: &str = include_str!("../../../tests/data/surface/http.txt");
+
+    /// The paths of a schema's fields, such as `.clients[].version`.
+    #[derive(Default)]
+    struct Listed {
+        paths: BTreeSet<String>,
+        /// The fields whose content the schema does not list.
+        opaque: Vec<String>,
+    }
+
+    impl Listed {
+        fn add_fields(&mut self, parent: &str, fields: Fields) {
+            for (name, rule) in fields {
+                let path = format!("{parent}.{name}");
+                self.add_content(&path, rule);
+                self.paths.insert(path);
+            }
+        }
+
+        fn add_content(&mut self, path: &str, rule: &MergeRule) {
+            match rule {
+                Optional(rule) | Added(rule) => self.add_content(path, rule),
+                Object(fields) => self.add_fields(path, fields),
+                List(rows) => self.add_fields(&format!("{path}[]"), rows.fields),
+                MaxByGate => {
+                    let keys = Gate::sized().map(|gate| format!("{path}.{}", gate.limit_key()));
+                    self.paths.extend(keys);
+                }
+                LocalOnly | SumByKey => self.opaque.push(path.to_owned()),
+                _ => {}
+            }
+        }
+
+        fn covers(&self, path: &str) -> bool {
+            let rests = self.opaque.iter().filter_map(|it| path.strip_prefix(it));
+            self.paths.contains(path) || rests.into_iter().any(|it| it.starts_with(['.', '[']))
+        }
+    }
+
+    /// Returns the fields of one replica's responses for a route.
+    fn fields_of(route: &str) -> BTreeSet<&'static str> {
+        let lines = SURFACE.lines().filter_map(|line| line.split_once(": "));
+        let of_route = lines.filter(|(request, _)| {
+            let path = request.split('?').next();
+            path == Some(&format!("GET {route}")) && !request.contains("peers")
+        });
+        of_route.map(|(_, field)| field).collect()
+    }
+
+    #[test]
+    fn a_merged_route_lists_every_field_and_no_route_lists_an_unknown_one() {
+        let mut mistakes = Vec::new();
+        for (route, strategy) in &PATHS {
+            let (fields, is_merged) = match strategy {
+                MergeStrategy::Merged(fields) | MergeStrategy::MergedThen(fields, _) => {
+                    (fields, true)
+                }
+                MergeStrategy::PerReplica(fields, _) => (fields, false),
+            };
+            let mut listed = Listed::default();
+            listed.add_fields("", fields);
+            let served = fields_of(route);
+            for path in &served {
+                if is_merged && !listed.covers(path) {
+                    mistakes.push(format!("{route} does not merge {path}"));
+                }
+            }
+            for path in &listed.paths {
+                if !served.contains(path.as_str()) {
+                    mistakes.push(format!("{route} has no field {path}"));
+                }
+            }
+        }
+        assert!(mistakes.is_empty(), "{mistakes:#?}");
+    }
+}
