@@ -3,8 +3,7 @@
 //! This module chooses the topics and the clients, and [`sizegate_advice::review`] compares them.
 //!
 //! Invariant: if the new file refuses or diverts a record that the old one accepts, a stricter
-//! group has that change, or `not_compared` says what was left out. The exception is the end of a
-//! family's `trust_tickets`, which is only listed in `settings`.
+//! group has that change, or `not_compared` says what was left out.
 
 mod automaton;
 mod examples;
@@ -110,7 +109,7 @@ impl Differences {
                 });
             }
         }
-        if enforces_by_pattern(&old.families) || enforces_by_pattern(&new.families) {
+        if applies_by_pattern(&old.families) || applies_by_pattern(&new.families) {
             differences.not_compared.push(FAMILIES);
         }
         differences.set_groups(found);
@@ -177,8 +176,9 @@ fn without_family_globs<'a>(names: &'a BTreeSet<Arc<str>>, configs: [&Config; 2]
         .collect()
 }
 
-/// Returns whether an enforced family names a topic by a glob or a regular expression.
-fn enforces_by_pattern(families: &FamiliesConfig) -> bool {
+/// Returns whether a family that is enforced or trusts tickets names a topic by a glob or a regular
+/// expression.
+fn applies_by_pattern(families: &FamiliesConfig) -> bool {
     let FamiliesConfig {
         members,
         // These two take effect through each topic's resolved limits.
@@ -191,13 +191,12 @@ fn enforces_by_pattern(families: &FamiliesConfig) -> bool {
             retry,
             dead_letter,
             enforce,
+            trusts_tickets,
             // This takes effect through the main topic's resolved limits.
             writer_max_request_size: _,
-            // This is only listed in `settings`.
-            trusts_tickets: _,
         } = family;
         let mut patterns = retry.iter().chain(dead_letter).chain([main]);
-        *enforce && patterns.any(|pattern| !pattern.is_exact())
+        (*enforce || *trusts_tickets) && patterns.any(|pattern| !pattern.is_exact())
     })
 }
 

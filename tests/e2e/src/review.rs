@@ -33,9 +33,10 @@ fn topics_with_equal_changes_form_a_group_and_the_stricter_groups_come_first() {
     let old = "families: {detect: false}\nlimits: {record_bytes: 900KiB}\nrules: [{name: a, topics: [a1, a2, 'a.*', '/x.+/'], limits: {record_bytes: 1000}}]";
     let new = "families: {detect: false}\nrules: [{name: a, topics: [a1, a2, 'a.*', '/y.+/'], limits: {record_bytes: 999}}]";
     let groups = json!([
-        {"topics": ["a.*", "a1", "a2"], "changes": {"record_bytes": {"old": 1000, "new": 999}}, "is_stricter": true},
+        {"topics": ["a.*", "a1", "a2"], "changes": {"record_bytes": {"old": 1000, "new": 999}}, "is_stricter": true,
+         "reasons": ["record_bytes is new or lower"]},
         {"topics": ["yx"], "changes": {"rule": {"old": null, "new": "a"}, "record_bytes": {"old": 921_600, "new": 999}},
-         "is_stricter": true, "is_example": true},
+         "is_stricter": true, "reasons": ["record_bytes is new or lower"], "is_example": true},
         {"topics": ["*"], "changes": {"record_bytes": {"old": 921_600, "new": null}}, "is_stricter": false},
         {"topics": ["xx"], "changes": {"rule": {"old": "a", "new": null}, "record_bytes": {"old": 1000, "new": null}},
          "is_stricter": false, "is_example": true},
@@ -47,7 +48,7 @@ fn topics_with_equal_changes_form_a_group_and_the_stricter_groups_come_first() {
     assert!(settings.len() == 3 && settings.contains(&topics), "{found}");
     let text = check(old, new, &[]).out;
     assert!(
-        text.contains("stricter: 3 topics\n  topics: a.* a1 a2\n  record_bytes: 1,000 -> 999\n"),
+        text.contains("stricter: 3 topics\n  topics: a.* a1 a2\n  record_bytes: 1,000 -> 999\n  reason: record_bytes is new or lower\n"),
         "{text}"
     );
     assert_eq!(against(old, old), json!({"groups": [], "settings": []}));
@@ -106,6 +107,32 @@ fn a_change_is_stricter_if_it_can_stop_a_record_that_passed() {
             (&json!(["a"]), &json!(is_stricter)),
             "{old} -> {new}"
         );
+    }
+}
+
+#[test]
+fn the_end_of_trust_tickets_is_stricter_for_the_members_that_lose_it() {
+    let file = |mode: &str, trusted: &[&str]| {
+        let families = ["faxes", "scans"].map(|main| {
+            let trust = trusted.contains(&main);
+            format!(
+                "{{main: {main}, dead_letter: [parked, '{{main}}-dlt'], trust_tickets: {trust}}}"
+            )
+        });
+        let families = families.join(", ");
+        format!("{STORE}mode: {mode}\nfamilies: {{members: [{families}]}}")
+    };
+    for mode in ["enforce", "observe"] {
+        let both = file(mode, &["faxes", "scans"]);
+        let one = file(mode, &["faxes"]);
+        let group = json!({
+            "topics": ["parked", "scans-dlt"],
+            "changes": {"families.trust_tickets": {"old": true, "new": false}},
+            "is_stricter": true,
+            "reasons": ["the tickets of a main topic are no longer valid in this member"],
+        });
+        assert_eq!(against(&both, &one)["groups"], json!([group]), "{mode}");
+        assert_eq!(against(&one, &both)["groups"], json!([]), "{mode}");
     }
 }
 

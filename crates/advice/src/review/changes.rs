@@ -63,6 +63,13 @@ fn consequences<'a>(old: &Effective<'a>, new: &Effective<'a>) -> Vec<Change<'a>>
             new: new.expiry.map(|it| Setting::Duration(it.retention)),
         });
     }
+    if new.loses_trust(old) {
+        changes.push(Change {
+            key: Key::TrustTickets,
+            old: Some(Setting::Flag(true)),
+            new: Some(Setting::Flag(false)),
+        });
+    }
     if let Some((old, new)) = old.offloading.zip(new.offloading) {
         let room =
             |it: Offloading| (it.room_bytes < u64::MAX).then_some(Setting::Number(it.room_bytes));
@@ -101,9 +108,10 @@ impl<'a> Settings<'a> {
             members,
             offloading,
             offload_max_bytes,
-            // `consequences` lists these two.
+            // `consequences` lists these three.
             totals: _,
             expiry: _,
+            trusted_mains: _,
             // This follows from the limits.
             accepted: _,
         } = effective;

@@ -36,6 +36,8 @@ pub(super) struct Effective<'a> {
     pub offload_max_bytes: Option<u64>,
     /// The objects' lifetime, if the rule offloads by age and there is no reference store.
     pub expiry: Option<Expiry>,
+    /// The main topics whose tickets are valid in this one.
+    pub trusted_mains: Vec<&'a str>,
 }
 
 /// The range of sizes that are offloaded.
@@ -79,6 +81,7 @@ impl<'a> Effective<'a> {
             offloading: offload.and_then(|offload| Offloading::of(comparison, offload, topic)),
             offload_max_bytes: policy.offload_maximum.as_ref().map(|limit| limit.value),
             expiry: offload.and_then(|offload| Expiry::of(comparison, offload, topic)),
+            trusted_mains: rules.trusted_mains(topic),
         }
     }
 
@@ -94,6 +97,12 @@ impl<'a> Effective<'a> {
             .expiry
             .is_none_or(|old| expiry.retention < old.retention);
         has_less_room || (expires_sooner && !expiry.are_topics_known)
+    }
+
+    /// Returns whether the tickets of a main topic are no longer valid in this one.
+    pub(super) fn loses_trust(&self, old: &Self) -> bool {
+        let mut old_mains = old.trusted_mains.iter();
+        old_mains.any(|main| !self.trusted_mains.contains(main))
     }
 
     /// Returns the members with an unknown limit that are new, or need more headroom than before.

@@ -1,5 +1,7 @@
 //! Decides why the new settings of a topic are stricter than the old ones.
 
+use std::fmt;
+
 use sizegate_config::{Bounds, Codecs, Offload, StoreFailureAction, TopicConfig};
 use sizegate_policy::MemberBound;
 use sizegate_protocol::vocabulary::{Action, DEFAULT_MAX_MESSAGE_BYTES, Gate};
@@ -38,6 +40,40 @@ pub enum Reason {
     NarrowerCodecs,
     /// `topic_config` allows less.
     NarrowerTopicConfig,
+    /// The tickets of a main topic are no longer valid in its member.
+    TrustEnds,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LowerFrame => "listener.frame_bytes is lower",
+            Self::LowerLimit(gate) => return write!(f, "{} is new or lower", gate.limit_key()),
+            Self::LowerTotal(gate) => {
+                let key = gate.limit_key();
+                return write!(f, "{key} is new or lower for a batch of several records");
+            }
+            Self::MemberTooSmall => {
+                "a member with Kafka's default limit would have no room for an accepted record"
+            }
+            Self::ActionEnds(action) => return write!(f, "the action is no longer {action}"),
+            Self::LowerOffloadMaximum => "offload.max_bytes is below a value that was accepted",
+            Self::OffloadingEnds => "values are no longer offloaded",
+            Self::ObjectsExpireTooSoon => {
+                "fewer values may be offloaded, because the objects expire too soon"
+            }
+            Self::TicketHeader => {
+                "more values become tickets, whose header counts against headers_bytes"
+            }
+            Self::RefusesOnStoreFailure => "a batch that fits is refused while the store is down",
+            Self::PlaceholderRemoved => {
+                "without a placeholder, an idempotent producer's records cannot be diverted"
+            }
+            Self::NarrowerCodecs => "codecs allows less",
+            Self::NarrowerTopicConfig => "topic_config allows less",
+            Self::TrustEnds => "the tickets of a main topic are no longer valid in this member",
+        })
+    }
 }
 
 /// Returns every reason why `new` is stricter than `old`.
@@ -51,9 +87,10 @@ pub(super) fn why_stricter(old: &Effective<'_>, new: &Effective<'_>) -> Vec<Reas
         ratio,
         offloading,
         offload_max_bytes,
-        // `new_members` and `loses_room` compare these two.
+        // `new_members`, `loses_room` and `loses_trust` compare these three.
         members: _,
         expiry: _,
+        trusted_mains: _,
         // Only the sizes that the old limits accept matter.
         accepted: _,
     } = new;
@@ -61,7 +98,10 @@ pub(super) fn why_stricter(old: &Effective<'_>, new: &Effective<'_>) -> Vec<Reas
     if *frame_bytes < old.frame_bytes {
         reasons.push(Reason::LowerFrame);
     }
-    // Only the frame's limit is enforced for a topic that is observed.
+    if new.loses_trust(old) {
+        reasons.push(Reason::TrustEnds);
+    }
+    // No other limit is enforced for a topic that is observed.
     if *action == Action::Observe {
         return reasons;
     }

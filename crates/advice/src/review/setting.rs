@@ -24,6 +24,8 @@ pub enum Key {
     Total(Gate),
     /// The members whose unknown limits at the broker apply too.
     Members,
+    /// A family's `trust_tickets`, which is shown only if it ends.
+    TrustTickets,
     /// `topic_config.max_message_bytes`
     MaxMessageBytes,
     /// `topic_config.segment_bytes`
@@ -71,6 +73,7 @@ impl fmt::Display for Key {
             Self::Limit(gate) => gate.limit_key(),
             Self::Total(gate) => return write!(f, "total_{}", gate.limit_key()),
             Self::Members => "families.members",
+            Self::TrustTickets => "families.trust_tickets",
             Self::MaxMessageBytes => "topic_config.max_message_bytes",
             Self::SegmentBytes => "topic_config.segment_bytes",
             Self::CompressionType => "topic_config.compression_type",

@@ -13,6 +13,9 @@ pub(super) struct Group {
     /// The old and the new value of each key that differs, rendered for display.
     pub changes: Map<String, Value>,
     pub is_stricter: bool,
+    /// The reasons why any of the topics is stricter.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reasons: Vec<String>,
     /// Whether the topic is invented, and stands for all that match the same patterns.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_example: bool,
@@ -48,6 +51,11 @@ pub(super) fn of_topics(review: &Review<'_>, topics: &[&str]) -> Groups {
             let empty = Group::without_topics(&difference);
             let group = groups.entry(empty.key()).or_insert(empty);
             group.topics.push((*topic).to_owned());
+            for reason in difference.reasons.iter().map(ToString::to_string) {
+                if !group.reasons.contains(&reason) {
+                    group.reasons.push(reason);
+                }
+            }
         }
     }
     groups
@@ -60,6 +68,7 @@ impl Group {
             topics: Vec::new(),
             changes: changes.iter().map(render).collect(),
             is_stricter: difference.is_stricter(),
+            reasons: Vec::new(),
             is_example: false,
             is_like_member: false,
             assumes_member_limits: difference.assumes_member_limits,

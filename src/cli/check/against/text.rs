@@ -70,6 +70,9 @@ fn group_text(group: &Group) -> String {
         let new = value_text(change.get("new"));
         let _ = writeln!(text, "  {key}: {old} -> {new}");
     }
+    for reason in &group.reasons {
+        text += &paragraph("  reason: ", reason);
+    }
     text
 }
 

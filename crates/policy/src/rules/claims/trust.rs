@@ -52,6 +52,12 @@ impl Trust {
                 .is_some_and(|families| families.may_be_member(topic));
         is_named && !self.fallback.is_exempt(topic)
     }
+
+    /// Returns whether a family with `trust_tickets` makes the tickets of `main` valid in `topic`.
+    pub(super) fn family_allows(&self, topic: &str, main: &str) -> bool {
+        let families = self.families.as_ref();
+        self.accepts_copies(topic) && families.is_some_and(|families| families.allows(topic, main))
+    }
 }
 
 impl OriginTrust for Trust {

@@ -372,7 +372,8 @@ fn observe_mode_turns_limited_internal_topics_into_advice_and_a_review_covers_al
         "--against",
         old.to_str().unwrap(),
     ];
-    let group = json!({"topics": [changelog.name, offsets.name, plain.name], "changes": {"action": {"old": "observe", "new": "reject"}}, "is_stricter": true});
+    let group = json!({"topics": [changelog.name, offsets.name, plain.name], "changes": {"action": {"old": "observe", "new": "reject"}}, "is_stricter": true,
+        "reasons": ["the action is no longer observe"]});
     let expected =
         json!({"groups": [group], "settings": ["rules[team].action: observe -> reject"]});
     assert_eq!(
