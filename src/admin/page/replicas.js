@@ -73,7 +73,7 @@ function state(replica) {
     return [el("span", { class: "overtext" }, prose(`not responding: ${replica.error}`)), el("span", { class: "block" }, prose(replica.advice ?? "")), alerts];
   }
   if (replica.health === "not_ready") return [el("span", { class: "overtext" }, prose(`not ready: ${replica.why_not_ready.join("; ")}`)), alerts];
-  if (!replica.problems) return el("span", { class: "quiet" }, "serves clients; its own page lists its problems");
+  if (replica.health === "unknown" || !replica.problems) return el("span", { class: "quiet" }, "serves clients; its own page lists its problems");
   const failing = replica.failures.filter((failure) => failure.is_failing).map((failure) => ({ is_urgent: true, title: failure.title }));
   const titles = new Map([...failing, ...replica.problems].map(({ title, is_urgent: isUrgent }) => [title, isUrgent ? "overtext" : "neartext"]));
   if (!titles.size) return el("span", { class: "good" }, "ready");

@@ -470,10 +470,14 @@ const STORE: Rows = concatenated(
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::time::SystemTime;
 
+    use serde_json::json;
     use sizegate_protocol::vocabulary::Gate;
 
     use super::*;
+    use crate::admin::problems::Problem;
+    use crate::admin::status::{FailureKind, FailureView};
 
     /// The API's fields, which another test compares with the responses of a running proxy.
     const SURFACE: &str = include_str!("../../../tests/data/surface/http.txt");
@@ -526,29 +530,55 @@ mod tests {
     }
 
     #[test]
-    fn a_merged_route_lists_every_field_and_no_route_lists_an_unknown_one() {
-        let mut mistakes = Vec::new();
+    fn every_field_of_a_merged_route_is_listed() {
         for (route, strategy) in &PATHS {
-            let (fields, is_merged) = match strategy {
-                MergeStrategy::Merged(fields) | MergeStrategy::MergedThen(fields, _) => {
-                    (fields, true)
-                }
-                MergeStrategy::PerReplica(fields, _) => (fields, false),
-            };
-            let mut listed = Listed::default();
-            listed.add_fields("", fields);
             let served = fields_of(route);
-            for path in &served {
-                if is_merged && !listed.covers(path) {
-                    mistakes.push(format!("{route} does not merge {path}"));
+            assert!(!served.is_empty(), "{route}");
+            let mut listed = Listed::default();
+            match strategy {
+                MergeStrategy::Merged(fields) | MergeStrategy::MergedThen(fields, _) => {
+                    listed.add_fields("", fields);
+                    for path in served {
+                        assert!(listed.covers(path), "{route} does not merge {path}");
+                    }
                 }
-            }
-            for path in &listed.paths {
-                if !served.contains(path.as_str()) {
-                    mistakes.push(format!("{route} has no field {path}"));
+                // Only some fields are taken from a peer, and each must exist.
+                MergeStrategy::PerReplica(fields, _) => {
+                    for (name, _) in *fields {
+                        assert!(served.contains(&*format!(".{name}")), "{route} {name}");
+                    }
                 }
             }
         }
-        assert!(mistakes.is_empty(), "{mistakes:#?}");
+    }
+
+    /// The surface has no fields of these rows, because its proxy is healthy.
+    #[test]
+    fn problems_and_failures_have_exactly_the_listed_fields() {
+        let failure = FailureView {
+            kind: FailureKind::Store,
+            name: String::new(),
+            title: String::new(),
+            cause: String::new(),
+            advice: String::new(),
+            is_failing: true,
+            is_untried: false,
+            is_write: true,
+            operation: None,
+            topic: None,
+            client_id: None,
+            software: None,
+            error_code: None,
+            batches: 1,
+            last_at: SystemTime::UNIX_EPOCH,
+        };
+        for (rows, row) in [
+            (&PROBLEMS, json!(Problem::default())),
+            (&FAILURES, json!(failure)),
+        ] {
+            let listed = BTreeSet::from_iter(rows.fields.iter().map(|(name, _)| *name));
+            let served = row.as_object().unwrap().keys().map(String::as_str);
+            assert_eq!(listed, BTreeSet::from_iter(served));
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! size by that measure.
 
 use sizegate_protocol::text::grouped;
-use sizegate_protocol::vocabulary::{Field, Gate, Note};
+use sizegate_protocol::vocabulary::{Field, Note};
 
 use super::Mistake;
 use super::reader::{Fact, Found, can_write, library_behind};
