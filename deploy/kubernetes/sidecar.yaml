@@ -26,7 +26,7 @@ data:
       bind: 127.0.0.1:19092
       advertised_host: localhost
       node_ports: {first: 19093, count: 32}
-      # As many consumers as the limit of 128Mi holds. Raise the limit by 1Mi for each further connection.
+      # This keeps a burst of consumers from exceeding the limit of 128Mi. See docs/performance.md#memory before you raise it.
       max_connections: 150
     # Other pods can read only the health checks and /metrics. To see the page, run `kubectl port-forward deploy/orders 9644`.
     # On an IPv6 cluster, set SIZEGATE__ADMIN__BIND to "[::]:9644" in the container, because the image's value overrides this one.

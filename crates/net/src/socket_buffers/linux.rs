@@ -49,7 +49,8 @@ mod options {
 ///
 /// The kernel rounds a window up to a multiple of its scale factor. With a larger scale, short
 /// writes would overfill a narrow socket that is not being read, and the sender would wait seconds
-/// to retransmit them.
+/// to retransmit them. The clamp changes nothing if the maximum of `net.ipv4.tcp_rmem` gives the
+/// same scale, as the 6 MiB of Linux 6.1 do.
 pub(super) fn allow_widening(socket: &impl AsFd, max_bytes: usize) -> bool {
     setsockopt(socket, WindowClamp, &max_bytes).is_ok()
         && setsockopt(socket, BufferLock, &0).is_ok()

@@ -482,7 +482,10 @@ pub(super) const TABLE: &[(&str, Means)] = &[
     (r"io\.confluent\.kafkarest", Client("rest-proxy")),
     (r"org\.springframework|o\.s\.k\.", Client("spring")),
     (
-        r"rdkafka|KafkaError\{|Broker: (Message|Policy|Broker|Not enough)|Local: Message|confluent[_-]kafka|(?-i:Confluent\.Kafka)",
+        concat!(
+            r"rdkafka|KafkaError\{|Broker: (Message|Policy|Broker|Not enough)|Local: Message",
+            r"|confluent[_-]kafka|(?-i:Confluent\.Kafka)"
+        ),
         Client("librdkafka"),
     ),
     (r"org\.apache\.kafka\.(clients|common\.errors)|apache-kafka-java", Client("java")),
