@@ -69,7 +69,7 @@ export function filters(label, choose, ...fields) {
   const bar = el("div", { class: "toolbar", role: "search", "aria-label": label }, fields);
   bar.addEventListener("input", () => choose(values(bar)));
   // The alerts can push the result off the screen, but a field must not move while the reader types.
-  bar.addEventListener("keydown", (event) => {
+  bar.addEventListener("keydown", (/** @type {Event} */ event) => {
     if (event instanceof KeyboardEvent && event.key === "Enter") bar.scrollIntoView();
   });
   return bar;
