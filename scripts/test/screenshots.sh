@@ -12,5 +12,5 @@ need_rust
 folder=${1:-docs/images}
 mkdir -p "$folder"
 folder=$(cd "$folder" && pwd)
-SIZEGATE_SCREENSHOTS=$folder cargo test "${whole_workspace[@]}" --tests -- page::a_healthy_system </dev/null
+SIZEGATE_SCREENSHOTS=$folder cargo test "${whole_workspace[@]}" "${fast_build[@]}" --tests -- page::a_healthy_system </dev/null
 ls -l "$folder"
