@@ -61,8 +61,9 @@ impl Field {
         )
     }
 
-    /// Returns this field's value at the start of `text`. A name must be all of it.
-    fn value_in(self, text: &str) -> Option<&str> {
+    /// Returns this field's value at the start of `text`. A name must be all of it, and so must a
+    /// number unless the message continues after it.
+    fn value_in(self, text: &str, is_continued: bool) -> Option<&str> {
         let label = |labels: &mut dyn Iterator<Item = &'static str>| {
             labels
                 .filter(|it| text.starts_with(it))
@@ -74,19 +75,24 @@ impl Field {
             Self::Codec | Self::Allow => label(&mut Codec::ALL.iter().map(|it| it.label())),
             Self::Topic | Self::Member | Self::SideTopic => is_topic_name(text).then_some(text),
             _ if self.is_read_as_text() => Some(text),
-            _ => leading_number(text),
+            _ => leading_number(text, is_continued),
         };
         value.filter(|value| !matches!(*value, "" | "null"))
     }
 }
 
-/// Returns the digits at the start of a value. Only the field of a later release may follow them.
-/// Any other text shows that the number was cut off.
-fn leading_number(text: &str) -> Option<&str> {
+/// Returns the digits at the start of a value, unless they may be cut off. Within a message, the
+/// field of a later release or the prefix of a wrapped line may follow them, but no ellipsis.
+fn leading_number(text: &str, is_continued: bool) -> Option<&str> {
     let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    let after_key = rest.trim_start_matches(|c: char| c.is_ascii_lowercase() || ",_".contains(c));
-    let is_whole = rest.is_empty() || after_key.starts_with('=');
+    let is_whole = rest.is_empty() || is_continued && !rest.starts_with(['.', '…']);
     text.strip_suffix(rest).filter(|_| is_whole)
+}
+
+/// Returns whether a text ends like the fields of a refusal: with a bracket, or with its id.
+fn is_closed(text: &str) -> bool {
+    let is_id = |id: &str| id.len() == 6 && id.chars().all(|c| c.is_ascii_hexdigit());
+    text.ends_with(']') || text.rsplit_once("id=").is_some_and(|(_, id)| is_id(id))
 }
 
 /// Returns whether a name consists of the characters that Kafka allows in a topic's name.
@@ -112,9 +118,10 @@ impl Fields {
     /// its log line. `text` has lost its whitespace and quotes, because it may have been wrapped or
     /// escaped. It may also be cut off anywhere, so its last field counts only if `]` closes it.
     pub fn parse(&mut self, text: &str) {
-        let mut push = |field: Option<Field>, value: &str| {
+        let mut push = |field: Option<Field>, value: &str, is_continued: bool| {
             if let Some(field) = field
-                && let Some(value) = field.value_in(value.trim_end_matches([',', ']']))
+                && let Some(value) =
+                    field.value_in(value.trim_end_matches([',', ']']), is_continued)
             {
                 self.add_parsed(field, value);
             }
@@ -126,13 +133,13 @@ impl Fields {
             let keys = Field::ALL.iter().map(|it| it.label()).chain(LOG_KEYS);
             let splits = keys.filter_map(|key| Some((before.strip_suffix(key)?, key)));
             if let Some((value, key)) = splits.max_by_key(|(_, key)| key.len()) {
-                push(field, value);
+                push(field, value, is_closed(text));
                 field = Field::from_label(key);
                 start = end.saturating_add(1);
             }
         }
         if text.ends_with(']') {
-            push(field, text.get(start..).unwrap_or_default());
+            push(field, text.get(start..).unwrap_or_default(), false);
         }
     }
 
@@ -306,6 +313,11 @@ mod tests {
             parsed("size_bytes=3 later_key=x topic=a]"),
             "[size_bytes=3 topic=a]"
         );
+        assert_eq!(
+            parsed("gate=key size_bytes=3 INFO client_id="),
+            "[gate=key]"
+        );
+        assert_eq!(parsed("gate=key size_bytes=3 truncated]"), "[gate=key]");
     }
 
     #[test]

@@ -106,13 +106,13 @@ impl Found {
             .is_some_and(|list| list.split(',').any(|listed| listed == word))
     }
 
-    /// Returns whether the message is cut off, and does not show that a single record of its size
-    /// exceeds a limit.
+    /// Returns whether the message is cut off, and does not show that its only record exceeds a
+    /// limit. In a batch of several, another record may be larger than the one that it names.
     pub(super) fn lacks_basis(&self) -> bool {
-        let is_of_one = match self.gate() {
-            Some(Gate::Batch | Gate::Uncompressed) => self.number(Field::Records) == Some(1),
-            gate => gate.is_some_and(Gate::is_per_record),
-        };
+        let is_of_records =
+            |gate: Gate| gate.is_per_record() || matches!(gate, Gate::Batch | Gate::Uncompressed);
+        let is_of_one =
+            self.gate().is_some_and(is_of_records) && self.number(Field::Records) == Some(1);
         let is_exceeded = self.says(Fact::Exceeds) || self.has(Field::LimitBytes);
         self.is_cut && !(is_of_one && is_exceeded)
     }

@@ -125,3 +125,33 @@ fn a_number_that_is_cut_gives_way_to_the_size_in_the_sentence() {
         "sizegate refused the record: it is 300,011 bytes."
     );
 }
+
+/// A refusal that names the first of two oversized records.
+const OF_SEVERAL: &str = "sizegate refused orders-0: record 2 of 3 is 200,011 bytes, 134,475 more than the record limit of 65,536 \
+    set by rule \"orders\". The largest measured is number 3 of 3 (400,011 bytes). [gate=record size_bytes=200011 \
+    limit_bytes=65536 source=rule rule=orders topic=orders partition=0 batch_bytes=600192 uncompressed_bytes=600192 codec=none \
+    records=3 record=2 key_bytes=0 collateral_records=2 largest_bytes=400011 library=librdkafka notes=divertible id=87c695]";
+
+#[test]
+fn no_cut_takes_one_of_several_records_for_the_largest() {
+    for found in check_cuts(OF_SEVERAL) {
+        assert_eq!(found.question.value_bytes, Some(400_000), "{found:?}");
+    }
+}
+
+#[test]
+fn a_whole_refusal_is_not_cut_by_the_prefix_of_a_wrapped_line() {
+    let whole = diagnose(OF_SEVERAL, &Question::default()).unwrap();
+    let fields_start = OF_SEVERAL.find("[gate=").unwrap();
+    let spaces = OF_SEVERAL.match_indices(' ');
+    for (at, _) in spaces.filter(|(at, _)| *at > fields_start) {
+        for prefix in ["> ", "app-1  | "] {
+            let (first, second) = OF_SEVERAL.split_at(at);
+            let wrapped = format!("{prefix}{first}\n{prefix}{second}");
+            let found = diagnose(&wrapped, &Question::default()).unwrap();
+            assert!(!found.may_be_logged(), "{wrapped}");
+            assert_eq!(found.verdict, whole.verdict, "{wrapped}");
+            assert_eq!(found.question.value_bytes, Some(400_000), "{wrapped}");
+        }
+    }
+}
