@@ -45,10 +45,16 @@ struct Proxy {
 impl Proxy {
     /// Starts a proxy with these further keys in `cluster` and in `listener`, and this policy.
     fn start(servers: &str, cluster: &str, listener: &str, policy: &str) -> Self {
+        let cluster = format!("refresh_interval: 1s, {cluster}");
+        Self::start_with_admin(servers, &cluster, listener, policy)
+    }
+
+    /// Like `start`, with all keys of `cluster.admin`.
+    fn start_with_admin(servers: &str, admin: &str, listener: &str, policy: &str) -> Self {
         let port = ports::free_ports(4);
         let bootstrap = format!("127.0.0.1:{port}");
         let config = load(&format!(
-            "cluster: {{bootstrap_servers: ['{servers}'], admin: {{refresh_interval: 1s, {cluster}}}}}\n\
+            "cluster: {{bootstrap_servers: ['{servers}'], admin: {{{admin}}}}}\n\
              listener: {{bind: '{bootstrap}', node_ports: {{first: {}, node_ids: 0-2}}, {listener}}}\n{policy}",
             port + 1
         ));
@@ -340,6 +346,21 @@ fn a_missing_permission_to_write_counts_for_a_minute() {
     grant("Write on `side`");
     proxy.assert_counts_for_a_minute(&topic, "is failing", "has not been tried since");
     proxy.assert_a_write_ends_it(&topic);
+}
+
+#[test]
+fn a_deleted_side_topic_counts_while_it_is_still_cached() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let topic = kafka.topic("logs", 1, &[]);
+    let side = kafka.topic("side", 1, &[]);
+    let rules = diverting(&topic, &side.name);
+    let proxy = Proxy::start_with_admin(&kafka.bootstrap(), "refresh_interval: 10m", "", &rules);
+    assert_eq!(proxy.send(&topic), 0);
+    kafka.delete_topic(&side.name);
+    eventually(HANG_TIMEOUT, "the broker has lost the side topic", || {
+        (proxy.send(&topic) == MESSAGE_TOO_LARGE).then_some(())
+    });
+    proxy.assert_health("degraded", "is failing");
 }
 
 #[test]

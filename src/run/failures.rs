@@ -172,7 +172,12 @@ impl Observer<'_> {
     fn cause(&self, write: &FailedWrite) -> Cause {
         let cluster = self.cluster;
         let persists = match &write.fault {
-            Fault::SideTopic(name, SideTopicFault::Missing) => Some(cluster.topic(name).is_none()),
+            Fault::SideTopic(name, SideTopicFault::Missing) => match cluster.topic(name) {
+                Some(topic) if is_since(topic.limits_age(), write) => Some(false),
+                // The cache keeps a deleted topic until the next refresh.
+                Some(_) => self.is_refreshed_since(write).then_some(false),
+                None => Some(true),
+            },
             Fault::SideTopic(name, SideTopicFault::Compacted) => cluster.settings(name).compacts(),
             Fault::SideTopic(_, SideTopicFault::Refused) if cluster.lacks_login() => Some(true),
             Fault::SettingsUnread(name) => Some(!match cluster.topic(name) {
