@@ -15,8 +15,10 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use sizegate_advice::review::{Identity, Key, Review};
+use sizegate_config::families::TopicIndex;
 use sizegate_config::{
-    Config, FamiliesConfig, FamilyConfig, HIDDEN, TopicPattern, changed_entries, changed_settings,
+    Config, FamiliesConfig, FamilyConfig, HIDDEN, MAIN, TopicPattern, changed_entries,
+    changed_settings,
 };
 use sizegate_policy::facts::{ClusterFacts, TopicFacts};
 
@@ -165,14 +167,23 @@ impl Differences {
     }
 }
 
-/// Leaves out the globs that no rule has, because those only help to resolve the families.
+/// Leaves out the globs that only help to resolve the families. The others are those of the rules,
+/// and of the members that trust tickets.
 fn without_family_globs<'a>(names: &'a BTreeSet<Arc<str>>, configs: [&Config; 2]) -> Vec<&'a str> {
     let rules = configs.iter().flat_map(|config| &config.rules);
-    let in_rules = BTreeSet::from_iter(rules.flat_map(|rule| &rule.topics).map(TopicPattern::text));
+    let mut kept = BTreeSet::from_iter(rules.flat_map(|rule| &rule.topics).map(TopicPattern::text));
+    let mains = TopicIndex::new(names);
+    let families = configs.iter().flat_map(|config| &config.families.members);
+    for family in families.filter(|family| family.trusts_tickets) {
+        for main in mains.matching(&family.main, MAIN) {
+            let members = family.retry.iter().chain(&family.dead_letter);
+            kept.extend(members.map(|member| member.text().replace(MAIN, main)));
+        }
+    }
     names
         .iter()
         .map(|name| &**name)
-        .filter(|name| *name == "*" || !name.contains(['*', '?']) || in_rules.contains(*name))
+        .filter(|name| *name == "*" || !name.contains(['*', '?']) || kept.contains(*name))
         .collect()
 }
 

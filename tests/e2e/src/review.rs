@@ -116,7 +116,7 @@ fn the_end_of_trust_tickets_is_stricter_for_the_members_that_lose_it() {
         let families = ["faxes", "scans"].map(|main| {
             let trust = trusted.contains(&main);
             format!(
-                "{{main: {main}, dead_letter: [parked, '{{main}}-dlt'], trust_tickets: {trust}}}"
+                "{{main: {main}, retry: ['{{main}}-retry*'], dead_letter: [parked], trust_tickets: {trust}}}"
             )
         });
         let families = families.join(", ");
@@ -126,7 +126,7 @@ fn the_end_of_trust_tickets_is_stricter_for_the_members_that_lose_it() {
         let both = file(mode, &["faxes", "scans"]);
         let one = file(mode, &["faxes"]);
         let group = json!({
-            "topics": ["parked", "scans-dlt"],
+            "topics": ["parked", "scans-retry*"],
             "changes": {"families.trust_tickets": {"old": true, "new": false}},
             "is_stricter": true,
             "reasons": ["the tickets of a main topic are no longer valid in this member"],
