@@ -171,6 +171,8 @@ def main() -> None:
         bench.commands(size)
         with running(bench.program, bench.config, bench.ports) as pid:
             bench.recovery(size)
+            # `suggest` needs the size of a record that has passed through the proxy.
+            subprocess.run(["kcat", "-P", "-b", f"127.0.0.1:{bench.ports.proxy}", "-t", "orders-0-main"], input=b"{}\n", check=True)
             for arguments in filter(bench.is_selected, ["probe", f"suggest --from http://127.0.0.1:{bench.ports.admin}"]):
                 bench.run(f"`{arguments.split()[0]}`", [bench.program, *arguments.split()])
             bench.routes(pid)
