@@ -68,7 +68,7 @@ fn a_missing_last_offset_is_explained_and_affects_only_its_own_topic() {
         &collected["doubts"],
     ] {
         assert_mentions(said, &format!("{}-0 at offset 1", stuck.name));
-        assert_mentions(said, "Write a record to the partition");
+        assert_mentions(said, "an idle partition: write a record to it");
     }
     assert_eq!(
         [0, 1].map(|index| &scanned["topics"][index]["batches"]),
