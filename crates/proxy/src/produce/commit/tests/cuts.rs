@@ -127,8 +127,8 @@ fn a_number_that_is_cut_gives_way_to_the_size_in_the_sentence() {
 }
 
 /// A refusal that names the first of two oversized records.
-const OF_SEVERAL: &str = "sizegate refused orders-0: record 2 of 3 is 200,011 bytes, 134,475 more than the record limit of 65,536 \
-    set by rule \"orders\". The largest measured is number 3 of 3 (400,011 bytes). [gate=record size_bytes=200011 \
+const OF_SEVERAL: &str = "sizegate refused orders-0: record 2 of 3 is 200,011 bytes, 134,475 more than the record limit of \
+    65,536 set by rule \"orders\". The largest measured is number 3 of 3 (400,011 bytes). [gate=record size_bytes=200011 \
     limit_bytes=65536 source=rule rule=orders topic=orders partition=0 batch_bytes=600192 uncompressed_bytes=600192 codec=none \
     records=3 record=2 key_bytes=0 collateral_records=2 largest_bytes=400011 library=librdkafka notes=divertible id=87c695]";
 
