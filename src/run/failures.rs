@@ -55,7 +55,7 @@ pub(super) enum State {
     Unused,
 }
 
-/// What the proxy can see of a fault's cause.
+/// The state of a fault's cause, as far as the proxy can see it.
 enum Cause {
     Persists,
     Gone,

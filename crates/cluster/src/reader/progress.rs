@@ -23,7 +23,7 @@ pub(super) struct Progress(Mutex<Latest>);
 
 struct Latest {
     at: Instant,
-    /// The latest failure of a request since then.
+    /// The latest failure of a request after `at`.
     error: Option<Arc<CallError>>,
 }
 

@@ -82,14 +82,19 @@ fn is_whole(found: &Found) -> bool {
 }
 
 fn batch_bytes(found: &Found) -> Option<u64> {
-    found.number(Field::BatchBytes).filter(|_| is_whole(found))
+    if !is_whole(found) {
+        return None;
+    }
+    found.number(Field::BatchBytes)
 }
 
 /// Returns the lower bound on the batch's uncompressed size. It is ignored if the message names one
 /// record among several, whose size says more.
 fn uncompressed_bound(found: &Found) -> Option<u64> {
-    let bytes = found.number(Field::UncompressedAtLeastBytes);
-    bytes.filter(|_| records(found) == 1 || found.is_total())
+    if records(found) != 1 && !found.is_total() {
+        return None;
+    }
+    found.number(Field::UncompressedAtLeastBytes)
 }
 
 fn uncompressed_bytes(found: &Found) -> Option<u64> {
@@ -152,7 +157,11 @@ fn fit_value(
 }
 
 fn compressed_bytes(found: &Found) -> Option<u64> {
-    let wire_bytes = batch_bytes(found).filter(|_| found.is_compressed());
+    let wire_bytes = if found.is_compressed() {
+        batch_bytes(found)
+    } else {
+        None
+    };
     // franz-go states the size without the batch's header.
     let by_franz = found
         .fact_bytes(Fact::Compressed)

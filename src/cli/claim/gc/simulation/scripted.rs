@@ -121,7 +121,7 @@ fn a_log_that_ends_early_is_given_up_although_another_topic_progresses() {
 #[test]
 fn the_wait_for_a_turn_is_not_idle_time() {
     // The first 64 topics hold every turn for a minute without progress. The last one then gets no
-    // data at first.
+    // data in its first responses.
     let empty = Fault::new(Fetch, Effect::Empty).of_topic(64);
     let failing = Fault::new(Fetch, Effect::Error(UNKNOWN_SERVER_ERROR));
     let healthy = Fault::new(Fetch, Effect::Delay(Duration::ZERO)).of_topic(64);
