@@ -282,7 +282,10 @@ mod tests {
             )
         };
         let position = ("loans".into(), 2, 7);
-        assert!(metrics.hold(position.clone()) && !metrics.hold(position.clone()));
+        assert!(
+            metrics.hold_because(position.clone(), "")
+                && !metrics.hold_because(position.clone(), "")
+        );
         let hold = |code| metrics.hold_because(position.clone(), code);
         assert!(hold("NotFound") && !hold("NotFound") && hold("CompactedTopic"));
         request(StoreOutcome::Transient);
