@@ -171,30 +171,42 @@ impl Observer<'_> {
 
     fn cause(&self, write: &FailedWrite) -> Cause {
         let cluster = self.cluster;
-        let persists = match &write.fault {
+        match &write.fault {
             Fault::SideTopic(name, SideTopicFault::Missing) => match cluster.topic(name) {
-                Some(topic) if is_since(topic.limits_age(), write) => Some(false),
+                None => Cause::Persists,
+                Some(topic) if is_since(topic.limits_age(), write) => Cause::Gone,
+                Some(_) if self.is_refreshed_since(write) => Cause::Gone,
                 // The cache keeps a deleted topic until the next refresh.
-                Some(_) => self.is_refreshed_since(write).then_some(false),
-                None => Some(true),
+                Some(_) => Cause::Unknown,
             },
-            Fault::SideTopic(name, SideTopicFault::Compacted) => cluster.settings(name).compacts(),
-            Fault::SideTopic(_, SideTopicFault::Refused) if cluster.lacks_login() => Some(true),
-            Fault::SettingsUnread(name) => Some(!match cluster.topic(name) {
-                Some(topic) if !matches!(topic.settings(), SettingsLookup::Denied(_)) => {
-                    is_since(topic.limits_age(), write)
+            Fault::SideTopic(name, SideTopicFault::Compacted) => {
+                match cluster.settings(name).compacts() {
+                    Some(true) => Cause::Persists,
+                    Some(false) => Cause::Gone,
+                    None => Cause::Unknown,
                 }
-                // No batch waits for the settings of a topic that is gone or denied.
-                _ => self.is_refreshed_since(write),
-            }),
+            }
+            Fault::SideTopic(_, SideTopicFault::Refused) if cluster.lacks_login() => {
+                Cause::Persists
+            }
+            Fault::SettingsUnread(name) if self.has_read_settings(name, write) => Cause::Gone,
+            Fault::SettingsUnread(_) => Cause::Persists,
             Fault::Store(_)
             | Fault::NoMemory
-            | Fault::SideTopic(_, SideTopicFault::Refused | SideTopicFault::Unavailable) => None,
-        };
-        match persists {
-            Some(true) => Cause::Persists,
-            Some(false) => Cause::Gone,
-            None => Cause::Unknown,
+            | Fault::SideTopic(_, SideTopicFault::Refused | SideTopicFault::Unavailable) => {
+                Cause::Unknown
+            }
+        }
+    }
+
+    /// Returns whether the control plane has looked up a topic's settings after a failure.
+    fn has_read_settings(&self, name: &str, write: &FailedWrite) -> bool {
+        match self.cluster.topic(name) {
+            Some(topic) if !matches!(topic.settings(), SettingsLookup::Denied(_)) => {
+                is_since(topic.limits_age(), write)
+            }
+            // No batch waits for the settings of a topic that is gone or denied.
+            _ => self.is_refreshed_since(write),
         }
     }
 

@@ -94,7 +94,6 @@ impl DeclaredMembers {
     }
 
     fn add(&mut self, pattern: &TopicPattern, main: DeclaredMain) {
-        let anchored = pattern.to_regex(Some(&main.topic));
         let (prefix, required_text, matcher) = match pattern {
             TopicPattern::Exact(name) => {
                 let name = name.replace(MAIN, &main.topic);
@@ -112,7 +111,7 @@ impl DeclaredMembers {
             TopicPattern::Regex(source) => {
                 let source = source.replace(MAIN, &regex::escape(&main.topic));
                 let matcher = Matcher::Regex {
-                    source: anchored.clone(),
+                    source: pattern.to_regex(Some(&main.topic)),
                     compiled: OnceLock::new(),
                 };
                 let longest = longest_literal(&source).unwrap_or_default();
@@ -121,6 +120,7 @@ impl DeclaredMembers {
         };
         self.prefix_lengths.insert(prefix.len());
         let patterns = self.by_prefix.entry(prefix).or_default();
+        let anchored = pattern.to_regex(Some(&main.topic));
         let known = patterns.entry(anchored).or_insert(MemberPattern {
             mains: Vec::new(),
             required_text,

@@ -16,6 +16,7 @@ use sizegate_policy::Library;
 use sizegate_policy::Library::{
     Aiokafka, FranzGo, Java, KafkaPython, Librdkafka, OtelCollector, Rskafka, Sarama,
 };
+use sizegate_protocol::vocabulary::MIN_IN_SYNC_REPLICAS;
 
 /// Something that can produce an error message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +117,7 @@ const TIMED_OUT: &[Suspect] = &[UNREACHABLE, Socket, FAILED_WRITE];
 pub(super) const TOO_FEW_REPLICAS: &[Suspect] = &[
     Fixed(
         By::Broker,
-        "min.insync.replicas",
+        MIN_IN_SYNC_REPLICAS,
         "The partition has fewer in-sync replicas than the topic's min.insync.replicas. Restore its brokers.",
     ),
     FAILED_WRITE,
