@@ -176,6 +176,22 @@ impl Sizegate {
         });
     }
 
+    /// Waits until sizegate has read a broker's `socket.request.max.bytes`, which readiness does not
+    /// wait for. `topic` must exist.
+    pub fn wait_for_request_limit(&self, topic: &str) {
+        let question = serde_json::json!({"topic": topic, "value_bytes": 1}).to_string();
+        eventually(HANG_TIMEOUT, "the broker's request limit is known", || {
+            let (status, body) =
+                http::request(self.admin, "POST", "/api/v1/explain", &question).unwrap();
+            assert_eq!(status, 200, "{body}");
+            let answer: serde_json::Value = serde_json::from_str(&body).unwrap();
+            let mut checks = answer["checks"].as_array().unwrap().iter();
+            checks
+                .any(|check| check["what"] == "socket.request.max.bytes")
+                .then_some(())
+        });
+    }
+
     /// Waits until the queued log lines have been written, then returns the standard output and
     /// standard error so far.
     pub fn log(&self) -> String {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use sizegate_test_support::programs::repo;
 use sizegate_test_support::{
-    HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Program, SharedResource, Sizegate, command,
-    http, unique,
+    Kafka, KafkaOptions, LATEST_KAFKA, Program, SharedResource, Sizegate, command, http, unique,
 };
 
 const MIB: usize = 1 << 20;
@@ -205,16 +204,8 @@ fn ground() -> Arc<Ground> {
         let before = || Sizegate::builder(&kafka.bootstrap()).yaml(&yaml);
         let sizegate = before().listener(&format!("frame_bytes: {FRAME}")).start();
         let wide = before().start();
-        // The proxy reads the topics' settings first and the broker's settings later. Wait until it
-        // has read the broker's.
         for sizegate in [&sizegate, &wide] {
-            let question = json!({"topic": format!("{stem}-plain"), "value_bytes": 1}).to_string();
-            sizegate_test_support::eventually(HANG_TIMEOUT, "the broker's socket limit is known", || {
-                let response = ask(sizegate, &question);
-                let checks = response["checks"].as_array().unwrap();
-                let is_known = |check: &Value| check["what"] == "socket.request.max.bytes";
-                checks.iter().any(is_known).then_some(())
-            });
+            sizegate.wait_for_request_limit(&format!("{stem}-plain"));
         }
         Ground {
             kafka,

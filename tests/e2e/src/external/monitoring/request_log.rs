@@ -173,6 +173,7 @@ fn a_split_request_has_one_line_and_a_login_shows_no_size() {
         ))
         .yaml(TRACE)
         .start();
+    proxy.wait_for_request_limit(&topic.name);
     let mut connection = Connection::open(proxy.node(1));
     connection.sasl_plain(user, password);
     let parts = [0, 1].map(|partition| part(&topic, partition, 300_000));

@@ -3,8 +3,8 @@
 
 use sizegate_protocol::vocabulary::Codec;
 use sizegate_test_support::{
-    Connection, HANG_TIMEOUT, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate,
-    Topic, batch, batch_of_bytes, command, eventually,
+    Connection, Kafka, KafkaOptions, LATEST_KAFKA, Part, Program, Record, Sizegate, Topic, batch,
+    batch_of_bytes, command,
 };
 
 use super::batches;
@@ -60,15 +60,9 @@ fn a_request_above_the_brokers_limit_is_delivered_except_for_a_batch_that_cannot
     let topic = kafka.topic("socket", 3, &LARGE);
     let proxy = Sizegate::start(&kafka, "");
     let part = |index, bytes| Part::at(&topic, index, batch_of_bytes(bytes).build());
-    let results = eventually(HANG_TIMEOUT, "the broker's limit is known", || {
-        let mut connection = Connection::open(proxy.node(1));
-        connection.send_produce(
-            13,
-            -1,
-            &[part(0, 500), part(1, 1_046_528), part(2, 900_000)],
-        );
-        Some(connection.receive_produce(13).ok()?.1)
-    });
+    proxy.wait_for_request_limit(&topic.name);
+    let parts = [part(0, 500), part(1, 1_046_528), part(2, 900_000)];
+    let results = Connection::open(proxy.node(1)).produce(13, -1, &parts);
     assert_eq!(
         results.iter().map(|result| result.code).collect::<Vec<_>>(),
         [0, 10, 0]
