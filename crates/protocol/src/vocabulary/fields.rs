@@ -86,7 +86,11 @@ impl Field {
 fn leading_number(text: &str, is_continued: bool) -> Option<&str> {
     let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
     let is_whole = rest.is_empty() || is_continued && !rest.starts_with(['.', '…']);
-    text.strip_suffix(rest).filter(|_| is_whole)
+    if is_whole {
+        text.strip_suffix(rest)
+    } else {
+        None
+    }
 }
 
 /// Returns whether a text ends like the fields of a refusal: with a bracket, or with its id.
@@ -126,6 +130,7 @@ impl Fields {
                 self.add_parsed(field, value);
             }
         };
+        let is_whole = is_closed(text);
         let mut field = None;
         let mut start = 0;
         for (end, _) in text.match_indices('=') {
@@ -133,7 +138,7 @@ impl Fields {
             let keys = Field::ALL.iter().map(|it| it.label()).chain(LOG_KEYS);
             let splits = keys.filter_map(|key| Some((before.strip_suffix(key)?, key)));
             if let Some((value, key)) = splits.max_by_key(|(_, key)| key.len()) {
-                push(field, value, is_closed(text));
+                push(field, value, is_whole);
                 field = Field::from_label(key);
                 start = end.saturating_add(1);
             }
