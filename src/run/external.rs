@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sizegate_config::{Config, Overrides};
 use sizegate_proxy::{Server, Shared, StartOptions};
-use sizegate_telemetry::{FailedBatch, Fault};
+use sizegate_telemetry::{FailedBatch, Fault, SideTopicFault};
 use sizegate_test_support::acl::Acl;
 use sizegate_test_support::admin::fetch_stored;
 use sizegate_test_support::certs::Certs;
@@ -361,6 +361,30 @@ fn a_deleted_side_topic_counts_while_it_is_still_cached() {
         (proxy.send(&topic) == MESSAGE_TOO_LARGE).then_some(())
     });
     proxy.assert_health("degraded", "is failing");
+}
+
+#[test]
+fn a_timeout_counts_as_a_missing_side_topic_while_that_is_deleted() {
+    let kafka = Kafka::shared(LATEST_KAFKA);
+    let topic = kafka.topic("logs", 1, &[]);
+    let side = kafka.topic("side", 1, &[]);
+    let proxy = Proxy::start(&kafka.bootstrap(), "", "", &diverting(&topic, &side.name));
+    proxy.shared.failed_writes.failed(FailedBatch {
+        fault: Fault::SideTopic(side.name.as_str().into(), SideTopicFault::Unavailable),
+        cause: "a copy could not be written in time",
+        topic: &topic.name.as_str().into(),
+        client_id: "scanner",
+        software: "",
+        error_code: NOT_ENOUGH_REPLICAS,
+    });
+    proxy.set_age(60 * MINUTE);
+    proxy.assert_health("ready", "has not been tried since");
+
+    kafka.delete_topic(&side.name);
+    proxy.wait_for("degraded", "Create the side topic");
+    kafka.create_topic(&side.name, 1, 1, &[]);
+    proxy.wait_for("ready", "has not been tried since");
+    proxy.assert_a_write_ends_it(&topic);
 }
 
 #[test]

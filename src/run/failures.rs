@@ -114,7 +114,13 @@ pub(super) fn failures(shared: &Shared, config: &Config, now: SystemTime) -> Vec
 }
 
 impl Observer<'_> {
-    fn of_batches(&self, write: FailedWrite) -> Failure {
+    fn of_batches(&self, mut write: FailedWrite) -> Failure {
+        // A write to a topic that has just been deleted times out.
+        if let Fault::SideTopic(name, SideTopicFault::Unavailable) = &write.fault
+            && self.is_deleted(name, &write)
+        {
+            write.fault = Fault::SideTopic(name.clone(), SideTopicFault::Missing);
+        }
         let age = self.now.duration_since(write.last_at).unwrap_or_default();
         let state = if write.has_succeeded {
             State::Succeeded
@@ -158,7 +164,6 @@ impl Observer<'_> {
     /// Returns whether the topic's next large record may need the part that has failed.
     fn is_used(&self, write: &FailedWrite) -> bool {
         let topic = &write.topic;
-        let is_deleted = self.cluster.topic(topic).is_none() && self.is_refreshed_since(write);
         let offloads = self.policy.may_offload(topic).is_some();
         let side_topics = self.policy.side_topics_in_use(topic);
         let is_needed = match &write.fault {
@@ -166,7 +171,12 @@ impl Observer<'_> {
             Fault::SideTopic(name, _) => side_topics.contains(&**name),
             Fault::SettingsUnread(_) | Fault::NoMemory => offloads || !side_topics.is_empty(),
         };
-        self.is_enforcing && is_needed && !is_deleted
+        self.is_enforcing && is_needed && !self.is_deleted(topic, write)
+    }
+
+    /// Returns whether a refresh after a failure has not found a topic.
+    fn is_deleted(&self, topic: &str, write: &FailedWrite) -> bool {
+        self.cluster.topic(topic).is_none() && self.is_refreshed_since(write)
     }
 
     fn cause(&self, write: &FailedWrite) -> Cause {
