@@ -3,7 +3,7 @@
 use sizegate_protocol::error_code::{INVALID_RECORD, RECORD_LIST_TOO_LARGE};
 use sizegate_protocol::text::grouped;
 use sizegate_protocol::vocabulary::{
-    Codec, Field, Gate, Limit, LimitSource, MemberLimit, Note, OFFLOAD_MAX_BYTES,
+    Codec, Field, Gate, Limit, LimitSource, MIN_ROOM_BYTES, MemberLimit, Note, OFFLOAD_MAX_BYTES,
 };
 
 use super::Error;
@@ -92,6 +92,11 @@ impl Error<'_> {
                 "The topic's rule allows only certain codecs for large batches.",
                 codec.map(Cure::Codec),
             );
+        } else if limit.is_room && limit.value < MIN_ROOM_BYTES {
+            // A rule for this size would lower the limit that the topic gets after the upgrade.
+            let text = "The refusal comes from sizegate 0.21.0. Upgrade the replicas, because later releases accept at least \
+                        1 MiB in a topic that is named like a retry or dead-letter topic.";
+            return ours(key, text, None);
         } else if found.notes(Note::NotShrinkable) {
             return self.not_shrinkable(&limit);
         } else if found.notes(Note::OffloadMax) {
