@@ -112,7 +112,8 @@ impl<'a> Settings<'a> {
             totals: _,
             expiry: _,
             trusted_mains: _,
-            // This follows from the limits.
+            // These follow from the limits.
+            gates_with_room: _,
             accepted: _,
         } = effective;
         let above = offloading.map(|it| Setting::Number(it.above_bytes));

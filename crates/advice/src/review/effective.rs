@@ -23,6 +23,8 @@ pub(super) struct Effective<'a> {
     pub frame_bytes: u64,
     /// The limits on a batch of one record.
     pub limits: SizeLimits,
+    /// The gates whose limit is the room for dead letters.
+    pub gates_with_room: Vec<Gate>,
     /// The limits on a batch of several records, which a family does not lower.
     pub totals: SizeLimits,
     pub ratio: Option<f64>,
@@ -64,6 +66,7 @@ impl<'a> Effective<'a> {
         let limits = batch.iter().chain(policy.inside_limits());
         // The ratio is not a size, and its entry in this list is rounded.
         let limits = limits.filter(|limit| limit.gate != Gate::Ratio);
+        let room = limits.clone().filter(|limit| limit.is_room);
         let total_batch = policy.total_limit(comparison.learned(topic));
         let totals = total_batch.iter().chain(policy.total(Gate::Uncompressed));
         let mut members = policy.members.clone();
@@ -74,6 +77,7 @@ impl<'a> Effective<'a> {
             action: policy.action,
             frame_bytes: rules.frame_bytes,
             limits: limits.map(|limit| (limit.gate, limit.value)).collect(),
+            gates_with_room: room.map(|limit| limit.gate).collect(),
             totals: totals.map(|limit| (limit.gate, limit.value)).collect(),
             ratio: policy.inside.ratio,
             accepted: AcceptedSizes::of(&policy),

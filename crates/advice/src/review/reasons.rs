@@ -18,6 +18,8 @@ pub enum Reason {
     LowerFrame,
     /// A limit on one record is new or lower, and the old limits do not imply it.
     LowerLimit(Gate),
+    /// The room for dead letters is smaller, which a change of another topic's limit can cause.
+    LowerRoom(Gate),
     /// A limit on a batch of several records is new or lower, and the old limits do not imply it.
     LowerTotal(Gate),
     /// A member with Kafka's default limit would have no room for a record that was accepted.
@@ -49,6 +51,13 @@ impl fmt::Display for Reason {
         f.write_str(match self {
             Self::LowerFrame => "listener.frame_bytes is lower",
             Self::LowerLimit(gate) => return write!(f, "{} is new or lower", gate.limit_key()),
+            Self::LowerRoom(gate) => {
+                let key = gate.limit_key();
+                return write!(
+                    f,
+                    "the room for dead letters is smaller: it is the file's largest {key}, and at least 1 MiB, plus the headroom"
+                );
+            }
             Self::LowerTotal(gate) => {
                 let key = gate.limit_key();
                 return write!(f, "{key} is new or lower for a batch of several records");
@@ -83,6 +92,7 @@ pub(super) fn why_stricter(old: &Effective<'_>, new: &Effective<'_>) -> Vec<Reas
         action,
         frame_bytes,
         limits,
+        gates_with_room,
         totals,
         ratio,
         offloading,
@@ -112,7 +122,12 @@ pub(super) fn why_stricter(old: &Effective<'_>, new: &Effective<'_>) -> Vec<Reas
         None => old.accepted,
     };
     for (gate, bytes) in lowered(&old.limits, limits) {
-        if !accepted.implies(gate, bytes) {
+        if accepted.implies(gate, bytes) {
+            continue;
+        }
+        if old.gates_with_room.contains(&gate) && gates_with_room.contains(&gate) {
+            reasons.push(Reason::LowerRoom(gate));
+        } else {
             reasons.push(Reason::LowerLimit(gate));
         }
     }
