@@ -129,6 +129,23 @@ fn typical(
     Entry { bytes, reason }
 }
 
+/// Returns the largest size that a topic's records may have, and a sentence that states it.
+fn describe_largest(measured: &MeasuredTopic) -> Option<(u64, String)> {
+    let unmeasured_bytes = measured.unmeasured.record as u64;
+    let bytes = measured.record.largest_bytes().unwrap_or(0);
+    if unmeasured_bytes > bytes {
+        let sentence =
+            format!("Unmeasured batches may hold a record of up to {unmeasured_bytes} bytes");
+        return Some((unmeasured_bytes, sentence));
+    }
+    let at_most = match measured.record.largest {
+        Largest::Exact(_) => "",
+        Largest::Unknown => "at most ",
+    };
+    let sentence = format!("The largest measured record has {at_most}{bytes} bytes");
+    (bytes > 0).then_some((bytes, sentence))
+}
+
 impl<'a> Rule<'a> {
     fn new(
         pattern: Option<&'a TopicPattern>,
@@ -195,7 +212,8 @@ impl<'a> Rule<'a> {
         )
     }
 
-    /// Describes the largest measured record, and how to get a limit close to it.
+    /// Describes the largest record that the topics may have received, and how to get a limit close
+    /// to it.
     fn largest_record(&self) -> Option<String> {
         let advice = match self.pattern {
             Some(pattern) if pattern.is_exact() => return None,
@@ -207,18 +225,11 @@ impl<'a> Rule<'a> {
             }
         };
         let sizes = self.topics.iter().rev().filter_map(|topic| {
-            let record = &topic.measured.record;
-            Some((topic.name, record.largest, record.largest_bytes()?))
+            let (bytes, sentence) = describe_largest(topic.measured)?;
+            Some((bytes, sentence, topic.name))
         });
-        let (topic, largest, bytes) = sizes.max_by_key(|(.., bytes)| *bytes)?;
-        let at_most = match largest {
-            Largest::Exact(_) => "",
-            Largest::Unknown => "at most ",
-        };
-        Some(format!(
-            "The largest measured record has {at_most}{bytes} bytes, in {}. {advice}",
-            one_line(topic)
-        ))
+        let (_, sentence, topic) = sizes.max_by_key(|(bytes, ..)| *bytes)?;
+        Some(format!("{sentence}, in {}. {advice}", one_line(topic)))
     }
 
     /// Names the topics whose enforced limits this rule would raise.

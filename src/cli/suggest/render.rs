@@ -354,8 +354,8 @@ impl WithheldReason {
                  `inspection: {decode: always}` and collect traffic again, or run `sizegate scan` without --sample"
             }
             Self::FamilyMember => {
-                "the topic receives the failed records of a main topic, and a limit of its own could block them \
-                 (docs/families.md)"
+                "the topic is declared as a retry or dead-letter topic, or named like one, and a limit of its own could \
+                 block failed records (docs/families.md)"
             }
             Self::Offloaded => {
                 "the topic's values are offloaded, so tickets were measured instead of what producers send"

@@ -209,6 +209,24 @@ fn an_unreadable_metrics_source_is_reported_with_advice() {
 }
 
 #[test]
+fn an_exception_names_the_unmeasured_batches_that_it_is_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut text = histogram("record_bytes", "shop.small", &[(256, 120)]);
+    text += &histogram("record_bytes", "shop.big", &[(256, 120)]);
+    text += "sizegate_unmeasured_max_bytes{topic=\"shop.big\",gate=\"record\"} 2500013\n";
+    let from = written(dir.path(), &text);
+    let yaml = stdout(&sizegate(&[
+        "suggest", "--from", &from, "--topic", "shop.*",
+    ]));
+    for comment in [
+        "Unmeasured batches may hold a record of up to 2500013 bytes, in shop.big.",
+        "The largest measured record has at most 256 bytes, in shop.small.",
+    ] {
+        assert!(yaml.contains(comment), "{yaml}");
+    }
+}
+
+#[test]
 fn a_member_gets_no_rule() {
     let dir = tempfile::tempdir().unwrap();
     let mut text = histogram("record_bytes", "orders", &[(65_536, 100)]);
