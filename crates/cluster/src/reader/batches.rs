@@ -67,6 +67,16 @@ impl Sharing {
     }
 }
 
+/// The response to the latest Fetch for the current partition.
+struct Answered {
+    /// The partition and the offset that were asked for.
+    position: (i32, i64),
+    outcome: Outcome,
+    /// The response's arrival. The reader may get it a quota's pause later, when the other requests
+    /// of its round have ended.
+    at: Instant,
+}
+
 /// The kind of a successful or recoverable Fetch response.
 enum Outcome {
     InRange,
@@ -119,7 +129,7 @@ impl Batches<'_> {
     /// See [`ReadError`].
     pub async fn next(&mut self) -> Result<Option<StoredBatch>, ReadError> {
         let mut idle_since = Instant::now();
-        let mut answered = None::<(_, Outcome)>;
+        let mut answered = None::<Answered>;
         while let Some(cursor) = self.cursors.front_mut() {
             if let Some(batch) = cursor.pop() {
                 return Ok(Some(batch));
@@ -130,20 +140,22 @@ impl Batches<'_> {
                 // The wait for a turn is not idle time.
                 self.reader.take_turn().await;
             }
-            if let Some((_, Outcome::InRange | Outcome::Throttled)) = answered {
+            if let Some(answered) = &answered
+                && matches!(answered.outcome, Outcome::InRange | Outcome::Throttled)
+            {
                 // The other readers use the same quotas, so their records also reset the timeout.
                 // Kafka reports no throttle time for its quota on remote reads.
                 idle_since = idle_since.max(self.reader.readers.latest_records().at);
             }
-            match answered.take().filter(|(asked, _)| *asked == position) {
+            match answered.take().filter(|it| it.position == position) {
                 None => {
                     idle_since = Instant::now();
                     self.reader.waiting_since = idle_since;
                 }
-                Some((_, answer)) if idle_since.elapsed() >= self.reader.stall_timeout => {
+                Some(it) if it.at.duration_since(idle_since) >= self.reader.stall_timeout => {
                     return Err(ReadError::Stuck {
                         place: self.reader.place(cursor.partition, Some(start)),
-                        why: answer.describe_idle(end),
+                        why: it.outcome.describe_idle(end),
                     });
                 }
                 Some(_) => {}
@@ -151,7 +163,7 @@ impl Batches<'_> {
             if start >= end {
                 self.skip_partition();
             } else {
-                answered = Some((position, self.fetch(position.0, start).await?));
+                answered = Some(self.fetch(position.0, start).await?);
             }
         }
         self.large_batch = None;
@@ -179,12 +191,23 @@ impl Batches<'_> {
     }
 
     /// Fetches the current partition from `offset`, and retries transient failures.
-    async fn fetch(&mut self, partition: i32, offset: i64) -> Result<Outcome, ReadError> {
+    async fn fetch(&mut self, partition: i32, offset: i64) -> Result<Answered, ReadError> {
+        let answered = |outcome, at| Answered {
+            position: (partition, offset),
+            outcome,
+            at,
+        };
         let mut retries = Retries::start();
         loop {
             self.large_batch = None;
             let error = match self.attempt().await {
                 Ok(answer) => match answer.fetched.partition(partition) {
+                    fetched if fetched.error_code == OFFSET_OUT_OF_RANGE => {
+                        // The lookup must not hold the permit for a large batch.
+                        drop(answer.large_batch);
+                        self.skip_to_log_start(partition).await?;
+                        return Ok(answered(Outcome::OutOfRange, answer.received_at));
+                    }
                     fetched if fetched.error_code != 0 => AttemptError::Code(fetched.error_code),
                     fetched if fetched.is_left_out() && !answer.was_first => {
                         self.sharing = self.sharing.fewer();
@@ -193,20 +216,17 @@ impl Batches<'_> {
                     fetched => {
                         self.keep(&fetched, partition, offset)?;
                         self.large_batch = answer.large_batch;
-                        return Ok(if answer.is_throttled {
+                        let outcome = if answer.is_throttled {
                             Outcome::Throttled
                         } else {
                             Outcome::InRange
-                        });
+                        };
+                        return Ok(answered(outcome, answer.received_at));
                     }
                 },
                 Err(error) => error,
             };
             match error {
-                AttemptError::Code(OFFSET_OUT_OF_RANGE) => {
-                    self.skip_to_log_start(partition).await?;
-                    return Ok(Outcome::OutOfRange);
-                }
                 // A lasting failure may be that of a later partition, so retry without those.
                 AttemptError::Call(it)
                     if (!it.error.is_transient() || retries.failing_since.is_some())

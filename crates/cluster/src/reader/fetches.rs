@@ -17,6 +17,7 @@ use kafka_protocol::messages::{ApiKey, FetchRequest, TopicName};
 use sizegate_config::HostPort;
 use sizegate_net::deadline_in;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use super::CONSUMER;
 use super::links::{Links, TakenLink};
@@ -58,6 +59,7 @@ pub(super) struct FetchAnswer {
     /// response was full.
     pub(super) was_first: bool,
     pub(super) is_throttled: bool,
+    pub(super) received_at: Instant,
     /// The permit to hold the records, if the response exceeds both the requested size and the
     /// usual batch size.
     pub(super) large_batch: Option<OwnedSemaphorePermit>,
@@ -198,6 +200,7 @@ impl Service for Fetches {
                 fetched,
                 was_first: each.is_empty(),
                 is_throttled: !response.throttle_time.is_zero(),
+                received_at: Instant::now(),
                 large_batch: if is_bulk { large_batch.take() } else { None },
             });
         }

@@ -15,6 +15,8 @@ use super::scenario::{Effect, Fault, Links, Scenario, TopicShape, topic_name};
 
 /// The seeds of a run without `SIZEGATE_SIMULATION_SEED`.
 const SEEDS: Range<u64> = 0..100;
+/// Further seeds of such a run. In these, a reader gets a response only after a quota's pause.
+const RARE_SEEDS: [u64; 2] = [1_799_584_287, 1_799_585_661];
 const APIS: [ApiKey; 6] = [
     ApiKey::ApiVersions,
     ApiKey::Metadata,
@@ -95,10 +97,10 @@ fn vary(mut fault: Fault, scenario: &Scenario, random: &mut Random) -> Fault {
 
 /// Runs both commands in the scenario of each seed, and passes their outcomes to `check`.
 fn check_seeds(add_faults: fn(&mut Scenario, &mut Random), check: fn(&Scenario, &Outcome)) {
-    let mut seeds = SEEDS;
+    let mut seeds = Vec::from_iter(SEEDS.chain(RARE_SEEDS));
     if std::env::var_os("SIZEGATE_SIMULATION_SEED").is_some() {
         let first = env_number("SIZEGATE_SIMULATION_SEED", 0);
-        seeds = first..first + env_number("SIZEGATE_SIMULATION_RUNS", 1);
+        seeds = Vec::from_iter(first..first + env_number("SIZEGATE_SIMULATION_RUNS", 1));
     }
     let mut failed = Vec::new();
     for seed in seeds {
