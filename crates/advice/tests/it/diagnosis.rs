@@ -72,16 +72,22 @@ fn the_real_cause_is_always_listed_and_no_other_party_is_blamed() {
 }
 
 #[test]
-fn a_refusal_below_the_smallest_room_advises_the_upgrade_instead_of_a_rule() {
-    for (limit_bytes, is_outdated) in [(167_936, true), (1_048_575, true), (1_048_576, false)] {
+fn a_refusal_below_the_smallest_room_advises_the_upgrade_only_if_the_record_then_fits() {
+    for (limit_bytes, size_bytes, advises_upgrade) in [
+        (167_936, 1_114_112, true),
+        (167_936, 1_114_113, false),
+        (1_114_112, 1_114_113, false),
+    ] {
+        let batch_bytes = size_bytes + 61;
         let text = diagnosed(&format!(
-            "sizegate refused [refused_by=sizegate code=87 gate=record size_bytes=1200011 limit_bytes={limit_bytes} \
-             source=rule rule=limits headroom_bytes=0 topic=dlq-sink partition=0 batch_bytes=1200072 codec=none records=1 \
-             record=0 id=abcdef]"
+            "sizegate refused [refused_by=sizegate code=87 gate=record size_bytes={size_bytes} limit_bytes={limit_bytes} \
+             source=rule rule=limits headroom_bytes=65536 topic=dlq-sink partition=0 batch_bytes={batch_bytes} codec=none \
+             records=1 record=0 id=abcdef]"
         ))
         .text();
-        assert_eq!(text.contains("0.21.0"), is_outdated, "{text}");
-        assert_eq!(text.contains("record_bytes: "), !is_outdated, "{text}");
+        assert_eq!(text.contains("0.21.0"), advises_upgrade, "{text}");
+        assert_eq!(text.contains("record_bytes: "), !advises_upgrade, "{text}");
+        assert_eq!(text.contains("headroom"), limit_bytes > 167_936, "{text}");
     }
 }
 

@@ -92,11 +92,6 @@ impl Error<'_> {
                 "The topic's rule allows only certain codecs for large batches.",
                 codec.map(Cure::Codec),
             );
-        } else if limit.is_room && limit.value < MIN_ROOM_BYTES {
-            // A rule for this size would lower the limit that the topic gets after the upgrade.
-            let text = "The refusal comes from sizegate 0.21.0. Upgrade the replicas, because later releases accept at least \
-                        1 MiB in a topic that is named like a retry or dead-letter topic.";
-            return ours(key, text, None);
         } else if found.notes(Note::NotShrinkable) {
             return self.not_shrinkable(&limit);
         } else if found.notes(Note::OffloadMax) {
@@ -148,7 +143,11 @@ impl Error<'_> {
         } else {
             found.number(Field::BatchBytes)
         };
-        let cure = if limit.gate == Gate::Ratio && wire_bytes.is_none() {
+        let is_outdated = limit.is_room && limit.value < MIN_ROOM_BYTES;
+        let room_bytes = MIN_ROOM_BYTES.saturating_add(limit.headroom_bytes);
+        // A rule for such a size would lower the limit that the topic gets after the upgrade.
+        let upgrade_suffices = is_outdated && size_bytes.is_some_and(|bytes| bytes <= room_bytes);
+        let cure = if upgrade_suffices || limit.gate == Gate::Ratio && wire_bytes.is_none() {
             None
         } else {
             size_bytes
@@ -177,7 +176,13 @@ impl Error<'_> {
                  least as large."
                     .to_owned(),
             ),
-            _ if limit.is_room => (key, preferred::declaration(&self.topic(), &limit)),
+            _ if upgrade_suffices => (
+                key,
+                "The refusal comes from sizegate 0.21.0. Upgrade the replicas, because later releases accept at least 1 MiB \
+                 in a topic that is named like a retry or dead-letter topic."
+                    .to_owned(),
+            ),
+            _ if limit.is_room && !is_outdated => (key, preferred::declaration(&self.topic(), &limit)),
             (_, Gate::Batch) => (
                 key,
                 format!(
