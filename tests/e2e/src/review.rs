@@ -245,11 +245,12 @@ fn less_room_for_dead_letters_is_stricter_for_a_name_like_a_members() {
         );
         assert_eq!(group["topics"], json!([example]), "{found}");
         let reason = group["reasons"][0].as_str().unwrap();
-        assert_eq!(
-            reason.contains("the file's largest record_bytes"),
-            change[1] > mib,
-            "{found}"
-        );
+        let words = if change[1] > mib {
+            "the file's largest record_bytes"
+        } else {
+            "no longer includes the room"
+        };
+        assert!(reason.contains(words), "{found}");
     }
 }
 

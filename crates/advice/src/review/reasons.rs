@@ -20,6 +20,8 @@ pub enum Reason {
     LowerLimit(Gate),
     /// The room for dead letters is smaller, which a change of another topic's limit can cause.
     LowerRoom(Gate),
+    /// The topic's limit is no longer the room for dead letters, and is lower.
+    RoomEnds(Gate),
     /// A limit on a batch of several records is new or lower, and the old limits do not imply it.
     LowerTotal(Gate),
     /// A member with Kafka's default limit would have no room for a record that was accepted.
@@ -57,6 +59,10 @@ impl fmt::Display for Reason {
                     f,
                     "the room for dead letters is smaller: it is the file's largest {key}, and at least 1 MiB, plus the headroom"
                 );
+            }
+            Self::RoomEnds(gate) => {
+                let key = gate.limit_key();
+                return write!(f, "{key} no longer includes the room for dead letters");
             }
             Self::LowerTotal(gate) => {
                 let key = gate.limit_key();
@@ -125,10 +131,12 @@ pub(super) fn why_stricter(old: &Effective<'_>, new: &Effective<'_>) -> Vec<Reas
         if accepted.implies(gate, bytes) {
             continue;
         }
-        if old.gates_with_room.contains(&gate) && gates_with_room.contains(&gate) {
+        if !old.gates_with_room.contains(&gate) {
+            reasons.push(Reason::LowerLimit(gate));
+        } else if gates_with_room.contains(&gate) {
             reasons.push(Reason::LowerRoom(gate));
         } else {
-            reasons.push(Reason::LowerLimit(gate));
+            reasons.push(Reason::RoomEnds(gate));
         }
     }
     if ratio.is_some_and(|new| old.ratio.is_none_or(|old| new < old)) {
